@@ -146,6 +146,8 @@ components:
         Backup:
             description: A Backup is a snapshot of one volume in a restic repository.
             properties:
+                at:
+                    type: string
                 dump:
                     $ref: '#/components/schemas/Dump'
                     description: Dump is true if the backup contains the output of a dump command instead of the volume's files.

@@ -123,6 +123,8 @@ components:
             type: object
         Backup:
             properties:
+                at:
+                    type: string
                 dump:
                     $ref: '#/components/schemas/Dump'
                 every:
