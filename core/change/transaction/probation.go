@@ -430,6 +430,10 @@ func (t *Transaction) explain(b *breakage, blamed attempts, sensitive bool, fail
 		return cause
 	}
 
+	if b.test.needsRestarts {
+		return fmt.Errorf("%w\ncorrect the address, or start the new backend first", cause)
+	}
+
 	return fmt.Errorf("%w\ncorrect the document, or, if the file becomes valid only later, give it its own validate command", cause)
 }
 
