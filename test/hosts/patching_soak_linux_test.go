@@ -20,7 +20,7 @@ rebuild() {
 	fi
 	cp -a /srv/originals/$1 $next; rm -f $next/DEBIAN/md5sums
 	eval "${3:-}"
-	architecture=$(dpkg --print-architecture) offer $1 "$(cat /srv/originals/$1.version)+$2"
+	architecture=$(dpkg --print-architecture) offer $1 "$(cat /srv/originals/$1.version)+$2" "Depends: $(dpkg-query -W -f '${Depends}' $1)"
 }
 `
 
@@ -65,6 +65,8 @@ func TestSoakPatching(t *testing.T) {
 	const (
 		functions = kernelPackages + realPackages
 		client    = "curl -fs localhost && su postgres -c 'psql -Atc \"table orders\"' | grep -x boat && systemctl is-active db && systemctl is-active site"
+		saveBoot  = "rm -rf /srv/boot; cp -a /boot /srv/boot"
+		mountBoot = "mount -t tmpfs -o size=4500k tmpfs /boot; cp -a /srv/boot/. /boot" // with room for four kernels
 		versions  = "dpkg-query -W postgresql-17 libpcre2-8-0 libdemo engine sync linux-image-test"
 	)
 
@@ -80,6 +82,7 @@ func TestSoakPatching(t *testing.T) {
 	}
 
 	h.write("/etc/keel/keel.yaml", "apply: {stability-window: 1s}")
+	h.must(saveBoot + "; " + mountBoot)
 
 	for month := 1; month <= months; month++ {
 		day := patchDays()[(month-1)%len(patchDays())]
@@ -110,7 +113,9 @@ func TestSoakPatching(t *testing.T) {
 			t.Fatalf("month %d: /boot has no room for %s", month, kernels)
 		}
 
+		h.must(saveBoot)
 		h.reboot()
+		h.must(mountBoot)
 		h.await(client)
 		h.expectAdministrator()
 		h.expect("status", 0)
@@ -124,7 +129,7 @@ const unattendedUpgrade = `
 printf 'Origin: Test\nSuite: test-security\nLabel: Test-Security\nDate: %s\nSHA256:\n %s %s Packages\n' \
 	"$(date -Ru)" $(sha256sum <Packages | cut -c-64) $(wc -c <Packages) >Release)
 echo 'Unattended-Upgrade::Origins-Pattern { "label=Test-Security"; };' >/etc/apt/apt.conf.d/99test
-refresh; unattended-upgrade`
+refresh; unattended-upgrade || { tail -n 30 /var/log/unattended-upgrades/*.log; false; }`
 
 // TestSoakPendingUpdates installs Debian's real pending updates on five new hosts with KEEL_SOAK=1, and otherwise an
 // update of a real library on one. It uses the default timings, and none may be rolled back.
