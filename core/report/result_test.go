@@ -84,3 +84,9 @@ func TestResults_warnOfAnIrreversibleStep(t *testing.T) {
 		}
 	}
 }
+
+func TestNamed_keepsASuccess(t *testing.T) {
+	if err := Named("ping", nil); err != nil {
+		t.Errorf("got %q", err)
+	}
+}

@@ -36,8 +36,13 @@ func JoinMessages(messages ...string) string {
 	return strings.Join(slices.DeleteFunc(slices.Clone(messages), isEmpty), "; ")
 }
 
-// Named prefixes each line of an error with a name, unless the line already starts with that name.
+// Named prefixes each line of an error with a name, unless the line already starts with that name. It returns nil
+// for nil.
 func Named(name string, err error) error {
+	if err == nil {
+		return nil
+	}
+
 	lines := Lines(err)
 	for i, line := range lines {
 		if !strings.HasPrefix(line, name+":") {

@@ -71,6 +71,8 @@ func TestAlerts(t *testing.T) {
 		t.Errorf("%d pings", pings())
 	}
 
+	h.expect("alert", 0)
+
 	t.Log("A reboot that has just become necessary is no news, but a rollback is.")
 	h.must("touch /run/reboot-required")
 	h.expect("apply -f "+h.declare("x", "{services: [app], "+file("/etc/app.conf", "exit 1")+"}"), 16)
