@@ -150,7 +150,13 @@ func (a applicationRestore) destinationOf(b jailapi.Backup) (string, error) {
 		name = a.to + "-" + name
 	}
 
-	if !follows || b.Directory {
+	if b.Directory {
+		return "", report.Usage(fmt.Sprintf("volume %q is a directory, so its copy needs another: copy the project without "+
+			"its data, and run keel compose up there. Then restore each of the new volumes that keel get volumes lists, "+
+			"with keel volume restore NEW --from OLD --replace --yes", b.Volume))
+	}
+
+	if !follows {
 		return "", report.Usage(fmt.Sprintf("cannot derive a name in the new application for volume %q: "+
 			"restore each volume with keel volume restore NEW --from OLD", b.Volume))
 	}

@@ -199,7 +199,7 @@ func (r *recovery) chooseBackups(ctx context.Context, ids []string) error {
 	for _, v := range r.declared() {
 		from := sources[v.Backup.Secret]
 		if from == nil || len(from.of(v.Name)) == 0 {
-			r.bundle.LeaveOut("volume " + v.Name)
+			r.bundle.LeaveOutVolume(v)
 			continue
 		}
 

@@ -208,7 +208,8 @@ func (p *Plan) checkOrphans() (err error) {
 		for _, volume := range p.newlyWritten(o) {
 			for _, orphan := range p.Orphans.Where(func(other Object) bool { return writes(other, volume) }) {
 				err = errors.Join(err, fmt.Errorf("services.%s.volumes: the orphan %s writes %s too: remove the "+
-					"orphan with --remove-orphans, which keeps the data", o.Component(), orphan.ID(), describe(volume)))
+					"orphan with --remove-orphans, which keeps the data; "+
+					"a copy that runs beside it needs data of its own", o.Component(), orphan.ID(), describe(volume)))
 			}
 		}
 	}

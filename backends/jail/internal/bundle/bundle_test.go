@@ -37,7 +37,7 @@ func TestAddFiles(t *testing.T) {
 		apijail.Volume{Name: "data", HostPath: dir + "/data", Backup: apijail.Backup{Secret: "backups"}},
 		apijail.Volume{Name: "uploads", HostPath: dir + "/uploads"},
 		apijail.Volume{Name: "host", HostPath: "/etc/passwd", ReadOnly: true},
-		apijail.Volume{Name: "cache"},
+		apijail.Volume{Name: "cache", MountPath: "/var/cache"},
 	)
 	b.AddFiles([]string{"compose.yaml"})
 
@@ -48,7 +48,7 @@ func TestAddFiles(t *testing.T) {
 
 	want := [][]string{
 		{".", "compose.yaml", "conf", "conf/link", "conf/site"},
-		{dir + "/uploads (too large without a backup in x-keel.binds)", "/etc/passwd", "volume cache"},
+		{dir + "/uploads (too large without a backup in x-keel.binds)", "/etc/passwd", "volume cache at /var/cache"},
 	}
 
 	if diff := cmp.Diff(want, [][]string{paths, b.LeftOut}); diff != "" {

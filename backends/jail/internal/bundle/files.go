@@ -81,7 +81,7 @@ func (b *Bundle) AddFiles(definitions []string) {
 		switch {
 		case slices.Contains(protected, v.Name), isOfEveryHost(v.HostPath):
 		case v.HostPath == "":
-			b.LeaveOut("volume " + v.Name)
+			b.LeaveOutVolume(v)
 		case v.Library:
 			b.LeaveOut(v.HostPath)
 		case slices.ContainsFunc(mounts, isWritten):
@@ -98,6 +98,11 @@ func (b *Bundle) AddFiles(definitions []string) {
 
 func isOfEveryHost(hostPath string) bool {
 	return rootfs.CoveredBy(hostPath, []string{"/etc/localtime", "/etc/timezone", "/usr", "/lib", "/run", "/var/run", "/proc", "/sys"})
+}
+
+// LeaveOutVolume adds a volume to LeftOut, with its path, because the name of an image's own volume is only a hash.
+func (b *Bundle) LeaveOutVolume(v apijail.Volume) {
+	b.LeaveOut("volume " + v.Name + " at " + v.MountPath)
 }
 
 // LeaveOut adds a phrase to LeftOut, once.
