@@ -349,7 +349,7 @@ func TestPatching_troubleWithMirrorsAndDisks(t *testing.T) {
 	h.expect("status", 0)
 }
 
-// TestPatching_everyNight follows the guide. Each night begins with a new date, and with the index of the night before.
+// TestPatching_everyNight follows the guide. Its runs are on one day, and each begins with the index of the one before.
 func TestPatching_everyNight(t *testing.T) {
 	h := bootForPatching(t, `engine 1.1; offer tool 1.1; offer flaky 1.1; install_now engine tool flaky; unit db ExecStart=engine
 		offer tool 1.2; suite=test-security engine 1.2; refresh`)
@@ -362,34 +362,32 @@ func TestPatching_everyNight(t *testing.T) {
 	guide := doctest.Section(t, "docs/patching.md", "Patch every night")
 	h.must(guide.Code(t, "sh") + "\nsystemctl is-active keel-upgrade.timer")
 
-	night := func(date string, wantCode int) {
+	night := func(wantCode int) {
 		t.Helper()
 
-		h.must("printf '#!/bin/sh\necho " + date + "' >/usr/local/bin/date; chmod +x /usr/local/bin/date")
-
 		if out, code := h.sh("systemctl start keel-upgrade || { journalctl -o cat -u keel-upgrade; false; }"); code != wantCode {
-			t.Fatalf("the night of %s ends with %d:\n%s", date, code, out)
+			t.Fatalf("the night ends with %d:\n%s", code, out)
 		}
 	}
 
-	night("2027-01-01", 0)
+	night(0)
 	h.expectVersions("engine=1.2 tool=1.1")
 	h.expect("status", 0)
 
 	t.Log("A security update is rolled back, and stays a problem after other changes.")
 	h.patching("suite=test-security engine 1.3 'exit 1'")
-	night("2027-01-02", 1)
+	night(1)
 	h.expect("apply -f "+h.declare("motd", "{"+file("/etc/motd", "later")+"}"), 0)
 	h.expect("status", 14, "engine 1.2 -> 1.3 (its upgrade has failed")
 
 	t.Log("A package's script fails, and the advice lets the other updates in.")
 	h.patching("suite=test-security; engine 1.4; script postinst false; offer flaky 1.2")
-	night("2027-01-03", 1)
+	night(1)
 	h.expect("status", 14, "engine 1.2 -> 1.4", "add the package that has failed to exclude")
 	h.must("! keel status | grep 'cannot be corrected'")
 
 	h.write("/etc/keel/upgrade.yaml", strings.Replace(guide.Code(t, "yaml"), "postgresql-*", "flaky", 1))
-	night("2027-01-03", 0)
+	night(0)
 	h.expectVersions("engine=1.4 tool=1.2 flaky=1.1")
 	h.expect("status", 0)
 }
