@@ -96,6 +96,7 @@ func mistakes(postgres string) []change {
 		{"a private document root", "nginx", "type: directory, params: {path: /var/www/html, mode: '0700'}", "www-data cannot read /var/www/html"},
 		{"a private start page", "apache", "type: file, params: {path: /var/www/html/index.html, mode: '0600'}", "www-data cannot read /var/www/html"},
 		{"a mistyped suite", "apt", file("/etc/apt/sources.list.d/a.list", "deb http://127.0.0.1/debian stabel main\n"), "does not have a Release file"},
+		{"a mistyped suite of a trusted source", "apt", file("/etc/apt/sources.list.d/a.list", "deb [trusted=yes] http://127.0.0.1/ stabel main\n"), "404"},
 		{"a mistyped backend", "nginx as a proxy", "reload: [nginx], " + file(proxySite, proxyTo("127.0.0.1:8018")), noBackend},
 		{"a mistyped backend, no unit", "apache as a proxy", file(apacheProxy, "ProxyPass /shop http://127.0.0.1:8018/\n"), noBackend},
 		{"a mistyped backend", "haproxy as a proxy",

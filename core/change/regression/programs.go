@@ -83,13 +83,15 @@ const (
 )
 
 // testAptSource fetches only the Release files of one file's sources, into a directory of its own and without hooks. It
-// fails only if a server says that it has none, because an outage or a key that comes later is no fault of the file.
+// fails only if a server says that it has none, because an outage or a key that comes later is no fault of the file. A
+// trusted source needs no Release file, so then its index counts.
 const testAptSource = `test -e "/etc/apt/sources.list$1" || exit 0
 dir=$(mktemp -d) && trap 'rm -rf "$dir"' EXIT && chmod 755 "$dir" && mkdir "$dir/lists" || exit 127
-echo '#clear APT::Update; #clear Acquire::IndexTargets; Acquire::Retries 0; Acquire::http::Timeout 5;' >"$dir/conf"
+echo '#clear APT::Update; Acquire::Retries 0; Acquire::http::Timeout 5;' >"$dir/conf"
+grep -Eiq '^[^#]*trusted[=:] *yes' "/etc/apt/sources.list$1" || echo '#clear Acquire::IndexTargets;' >>"$dir/conf"
 apt-get -q update -c "$dir/conf" -o Dir::State::lists="$dir/lists" -o Dir::Cache="$dir" \
 	-o Dir::Etc::sourcelist="/etc/apt/sources.list$1" -o Dir::Etc::sourceparts=- >"$dir/log" 2>&1
-! { grep -q '^  404 ' "$dir/log" && grep '^E: .*http.* does not have a Release file' "$dir/log" >&2; }`
+! { grep -q '^  404 ' "$dir/log" && grep -E '^E: .*http.*( does not have a Release file|/Packages +404 )' "$dir/log" >&2; }`
 
 // testHAProxy passes the same files as the unit, which may read more than haproxy.cfg.
 const testHAProxy = `if test -e /etc/debian_version; then

@@ -9,6 +9,9 @@ import (
 	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
+// ErrForbidden marks a document root that its web server cannot read.
+var ErrForbidden = errors.New("a site would be forbidden to all visitors")
+
 // maxRoots bounds the document roots that are tested for one web server.
 const maxRoots = 1000
 
@@ -85,5 +88,5 @@ func (h Host) testRootsOf(ctx context.Context, s webServer) error {
 	argv := slices.Concat([]string{"sh", "-c", readRoots, "sh"}, account[1:], slices.Compact(roots))
 	_, err = h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: programTimeout})
 
-	return Verdict(err, errors.New("a site would be forbidden to all visitors"), s.unit)
+	return Verdict(err, ErrForbidden, s.unit)
 }

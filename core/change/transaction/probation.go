@@ -426,7 +426,7 @@ func (t *Transaction) explain(b *breakage, blamed attempts, sensitive bool, fail
 		cause = fmt.Errorf("%w; these documents were applied together: %s", cause, handler.Listed(names))
 	}
 
-	if b.unit != "" || IsLockout(cause) || slices.ContainsFunc(blamed.current, (*change).hasNewPackages) {
+	if b.unit != "" || IsLockout(cause) || errors.Is(cause, regression.ErrForbidden) || slices.ContainsFunc(blamed.current, (*change).hasNewPackages) {
 		return cause
 	}
 
