@@ -22,7 +22,12 @@ import (
 
 // admit returns an error if a jail with this sandbox could not start on this host.
 func (s *system) admit(ctx context.Context, sandbox driver.Sandbox) error {
-	if _, err := s.prepareHost(ctx, ""); err != nil {
+	// Either runtime will do. The test of crun is left to the first start, because a request has no time for it.
+	_, err := s.prepareHost(ctx, crun)
+	if err != nil {
+		_, err = s.prepareHost(ctx, runc)
+	}
+	if err != nil {
 		return err
 	}
 
