@@ -3,16 +3,11 @@ package restart
 import (
 	"context"
 	"errors"
-	"fmt"
 	"regexp"
-	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/systemd"
 )
-
-const maxProcFile = 1 << 20 // bytes
 
 // nginxIdle matches /proc/PID/status of a sleeping process with no pending or blocked signals. The master process of
 // nginx blocks signals whenever it works, even while it waits for DNS or for a port.
@@ -20,38 +15,17 @@ var nginxIdle = regexp.MustCompile(`(?s)\nState:\s+S .*\nShdPnd:\s+0+\nSigBlk:\s
 
 // An nginxMaster is the master process of nginx. Its reload command only sends a signal, and so succeeds even if nginx
 // then rejects the configuration. nginx starts new workers only if it accepts the configuration.
-type nginxMaster struct {
-	files   *host.View
-	pid     int
-	workers []string // the process IDs from before the reload
-}
+type nginxMaster struct{ master }
 
 // findNginx reports whether a process is an nginx master whose workers Keel can see. Call it before the reload.
 func findNginx(files *host.View, pid int) (nginxMaster, bool) {
-	m := nginxMaster{files: files, pid: pid}
-	if files == nil || pid == 0 || !strings.HasPrefix(m.read("cmdline"), "nginx: master process") {
-		return m, false
-	}
-
-	m.workers = m.children()
-
-	return m, len(m.workers) > 0
-}
-
-// read returns a file of the process in /proc, or "" if the content is unknown.
-func (m nginxMaster) read(name string) string {
-	content, _ := m.files.Read(fmt.Sprintf("/proc/%d/%s", m.pid, name), maxProcFile)
-	return string(content)
-}
-
-func (m nginxMaster) children() []string {
-	return strings.Fields(m.read(fmt.Sprintf("task/%d/children", m.pid)))
+	m, found := findMaster(files, pid, "nginx: master process")
+	return nginxMaster{m}, found
 }
 
 // awaitReload returns an error if nginx has finished its reload without starting a worker. An unknown result is no
 // error, for example if nginx is still reading a huge configuration.
 func (m nginxMaster) awaitReload(ctx context.Context, unit string, v systemd.Verifier) error {
-	isNew := func(pid string) bool { return !slices.Contains(m.workers, pid) }
 	idle := 0
 
 	for range reloadPolls {
@@ -60,7 +34,7 @@ func (m nginxMaster) awaitReload(ctx context.Context, unit string, v systemd.Ver
 			idle = 0
 		}
 
-		if workers := m.children(); len(workers) == 0 || slices.ContainsFunc(workers, isNew) {
+		if !m.hasOnlyOldWorkers() {
 			return nil
 		}
 

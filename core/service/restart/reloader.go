@@ -26,6 +26,7 @@ type Reloader struct {
 
 	nginx         nginxMaster
 	isNginx       bool
+	haproxy       master
 	reportsStatus bool
 }
 
@@ -33,6 +34,7 @@ type Reloader struct {
 func NewReloader(manager Manager, verifier systemd.Verifier, files *host.View, s systemd.State) Reloader {
 	r := Reloader{manager: manager, verifier: verifier, reportsStatus: s.StatusText != ""}
 	r.nginx, r.isNginx = findNginx(files, s.MainPID)
+	r.haproxy, _ = findMaster(files, s.MainPID, "haproxy")
 
 	return r
 }
@@ -81,12 +83,15 @@ func (r Reloader) awaitStatus(ctx context.Context, unit string) error {
 			return err
 		}
 
+		hasFailed := strings.Contains(strings.ToLower(s.StatusText), "reload failed")
+
+		// HAProxy 2.6 does not tell systemd that it is reloading, and retries a port that is in use for seconds.
 		idle++
-		if s.ActiveState == "reloading" {
+		if s.ActiveState == "reloading" || (!hasFailed && r.haproxy.hasOnlyOldWorkers()) {
 			idle = 0
 		}
 
-		if idle == verdictPolls && strings.Contains(strings.ToLower(s.StatusText), "reload failed") {
+		if idle == verdictPolls && hasFailed {
 			return &RejectedError{Unit: unit, program: "the service", hint: "see journalctl -u " + unit}
 		}
 

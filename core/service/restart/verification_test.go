@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -82,6 +83,26 @@ func TestReloader_believesTheStatusOfAService(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReloader_waitsWhileHAProxyRetriesAPort(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("proc/7/cmdline", "/usr/sbin/haproxy\x00-Ws", "proc/7/task/7/children", "8 ")(t, root)
+
+	files := &contract.Open(t, root).View
+
+	synctest.Test(t, func(t *testing.T) {
+		s := showing(t, "a.service", map[string]string{"StatusText": "Ready."})
+		reloader := restart.NewReloader(command.Systemd(s), systemd.Verifier{}, files, systemd.State{StatusText: "Ready.", MainPID: 7})
+
+		defer time.AfterFunc(3100*time.Millisecond, func() {
+			s.Change(t, func(state *contract.SystemdState) { state.Units["a.service"].Shows["StatusText"] = "Reload failed!" })
+		}).Stop()
+
+		if reloader.Reload(t.Context(), "a.service") == nil {
+			t.Error("the failure is missed")
+		}
+	})
 }
 
 func TestWithUnits_reportsTheDefectOfAUnitFile(t *testing.T) {
