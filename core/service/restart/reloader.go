@@ -26,7 +26,8 @@ type Reloader struct {
 
 	nginx         nginxMaster
 	isNginx       bool
-	haproxy       master
+	haproxy       haproxyMaster
+	isHAProxy     bool
 	reportsStatus bool
 }
 
@@ -34,7 +35,7 @@ type Reloader struct {
 func NewReloader(manager Manager, verifier systemd.Verifier, files *host.View, s systemd.State) Reloader {
 	r := Reloader{manager: manager, verifier: verifier, reportsStatus: s.StatusText != ""}
 	r.nginx, r.isNginx = findNginx(files, s.MainPID)
-	r.haproxy, _ = findMaster(files, s.MainPID, "haproxy")
+	r.haproxy, r.isHAProxy = findHAProxy(files, s.MainPID)
 
 	return r
 }
@@ -52,7 +53,7 @@ func (e *RejectedError) Error() string {
 }
 
 // hidesRejection reports whether systemctl may succeed although the service rejects its configuration.
-func (r Reloader) hidesRejection() bool { return r.isNginx || r.reportsStatus }
+func (r Reloader) hidesRejection() bool { return r.isNginx || r.isHAProxy || r.reportsStatus }
 
 // Reload reloads the unit. If systemctl fails, the error wraps a *command.ExitError.
 func (r Reloader) Reload(ctx context.Context, unit string) error {
@@ -65,7 +66,7 @@ func (r Reloader) Reload(ctx context.Context, unit string) error {
 		return err
 	case r.isNginx:
 		return r.nginx.awaitReload(ctx, unit, r.verifier)
-	case r.reportsStatus:
+	case r.isHAProxy, r.reportsStatus:
 		return r.awaitStatus(ctx, unit)
 	default:
 		return nil
@@ -83,9 +84,9 @@ func (r Reloader) awaitStatus(ctx context.Context, unit string) error {
 			return err
 		}
 
-		hasFailed := strings.Contains(strings.ToLower(s.StatusText), "reload failed")
+		hasFailed := strings.Contains(strings.ToLower(s.StatusText), "reload failed") || (r.isHAProxy && r.haproxy.hasFailedSince())
 
-		// HAProxy 2.6 does not tell systemd that it is reloading, and retries a port that is in use for seconds.
+		// HAProxy retries a port that is in use for seconds.
 		idle++
 		if s.ActiveState == "reloading" || (!hasFailed && r.haproxy.hasOnlyOldWorkers()) {
 			idle = 0

@@ -85,24 +85,35 @@ func TestReloader_believesTheStatusOfAService(t *testing.T) {
 	}
 }
 
-func TestReloader_waitsWhileHAProxyRetriesAPort(t *testing.T) {
-	root := t.TempDir()
-	contract.Files("proc/7/cmdline", "/usr/sbin/haproxy\x00-Ws", "proc/7/task/7/children", "8 ")(t, root)
+func TestReloader_waitsForTheVerdictOfHAProxy(t *testing.T) {
+	const environ = "HAPROXY_PROCESSES=|type=w;pid=8;failedreloads=9|type=m;fd=-1;pid=7;reloads=3;failedreloads="
 
-	files := &contract.Open(t, root).View
+	for _, tt := range []struct {
+		before, after, workers string
+		wantErr                bool
+	}{
+		{before: "0", after: "1", workers: "8", wantErr: true},
+		{before: "1", after: "2", workers: "8", wantErr: true},
+		{before: "1", after: "0", workers: "8 9"},
+	} {
+		root := t.TempDir()
+		contract.Files("proc/7/cmdline", "/usr/sbin/haproxy\x00-Ws", "proc/7/task/7/children", "8", "proc/7/environ", environ+tt.before)(t, root)
 
-	synctest.Test(t, func(t *testing.T) {
-		s := showing(t, "a.service", map[string]string{"StatusText": "Ready."})
-		reloader := restart.NewReloader(command.Systemd(s), systemd.Verifier{}, files, systemd.State{StatusText: "Ready.", MainPID: 7})
+		files := &contract.Open(t, root).View
 
-		defer time.AfterFunc(3100*time.Millisecond, func() {
-			s.Change(t, func(state *contract.SystemdState) { state.Units["a.service"].Shows["StatusText"] = "Reload failed!" })
-		}).Stop()
+		synctest.Test(t, func(t *testing.T) {
+			s := showing(t, "a.service", map[string]string{})
+			reloader := restart.NewReloader(command.Systemd(s), systemd.Verifier{}, files, systemd.State{MainPID: 7})
 
-		if reloader.Reload(t.Context(), "a.service") == nil {
-			t.Error("the failure is missed")
-		}
-	})
+			defer time.AfterFunc(3100*time.Millisecond, func() {
+				contract.Files("proc/7/task/7/children", tt.workers, "proc/7/environ", environ+tt.after)(t, root)
+			}).Stop()
+
+			if err := reloader.Reload(t.Context(), "a.service"); (err != nil) != tt.wantErr {
+				t.Errorf("%+v: got %v", tt, err)
+			}
+		})
+	}
 }
 
 func TestWithUnits_reportsTheDefectOfAUnitFile(t *testing.T) {
