@@ -30,7 +30,7 @@ const (
 	// ConfirmUnit is the unit of the Confirm watchdog, which supervises a change that waits for keel confirm.
 	ConfirmUnit = "keel-confirm-rollback.service"
 
-	// KeepFile, if it exists, makes the Confirm watchdog keep its copy of the binary for the next change. Writing that copy
+	// KeepFile makes the Confirm watchdog keep its copy of the binary for the next change, if it exists. Writing that copy
 	// is the largest cost of a small change, so create the file on a host where all changes await a confirmation.
 	KeepFile = commandDir + "/keep-binary"
 
