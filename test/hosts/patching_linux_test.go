@@ -388,8 +388,13 @@ func TestPatching_everyNight(t *testing.T) {
 
 	h.write("/etc/keel/upgrade.yaml", strings.Replace(guide.Code(t, "yaml"), "postgresql-*", "flaky", 1))
 	night(0)
-	h.expectVersions("engine=1.4 tool=1.2 flaky=1.1")
+	h.expectVersions("engine=1.4 tool=1.1 flaky=1.1")
 	h.expect("status", 0)
+
+	t.Log("The file has one text for all nights.")
+	h.patching("suite=test-security offer tool 1.3")
+	night(0)
+	h.expectVersions("tool=1.3")
 }
 
 // The other program takes dpkg's lock as soon as Keel has begun its copies, and installs a package of its own.
