@@ -47,7 +47,7 @@ func TestTree_visibleCommands(t *testing.T) {
 		"cluster":    "approve backups cordon declare-lost drain export import init join label login remove-node restore revoke token uncordon use-etcd",
 		"node":       "facts prune restarts",
 		"volume":     "backup backups copies export extract import list move promote restore rm set-owner snapshot snapshots verify",
-		"jail-agent": "memory preflight shutdown",
+		"jail-agent": "memory preflight set shutdown",
 	} {
 		parent, _, err := root.Find([]string{path})
 		if got := strings.Join(subcommands(parent), " "); err != nil || got != want {

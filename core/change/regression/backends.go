@@ -12,7 +12,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/tlspu/keel/core/drift"
@@ -34,6 +33,9 @@ const (
 
 	// maxBackends bounds the addresses that one change may add or remove. A larger change gets no verdict.
 	maxBackends = 64
+
+	// maxSocketPath is what every supported system can connect to.
+	maxSocketPath = 103
 
 	backendsSuffix = "#backends"
 )
@@ -224,6 +226,10 @@ func (h Host) dial(ctx context.Context, address string) answer {
 		address = path.Join(h.Root, cmp.Or(resolved, address))
 	}
 
+	if network == "unix" && len(address) > maxSocketPath {
+		return unknown
+	}
+
 	dialer := net.Dialer{Timeout: dialTimeout}
 
 	conn, err := dialer.DialContext(ctx, network, address)
@@ -232,10 +238,11 @@ func (h Host) dial(ctx context.Context, address string) answer {
 		return accepts
 	}
 
-	refusals := []error{syscall.ECONNREFUSED, syscall.ENOENT, syscall.EHOSTUNREACH, syscall.ENETUNREACH, os.ErrDeadlineExceeded, context.DeadlineExceeded}
-	isRefused := slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
+	failure, hasFailed := errors.AsType[*os.SyscallError](err)
+	isRefused := hasFailed && failure.Syscall == "connect" && !errors.Is(err, os.ErrPermission)
+	isSilent := errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
 
-	if isRefused && !errors.As(err, new(*net.DNSError)) {
+	if (isRefused || isSilent) && !errors.As(err, new(*net.DNSError)) {
 		return refuses
 	}
 

@@ -85,7 +85,7 @@ func New(o Options) (driver.Driver, error) {
 	layers{s}.removeViews()
 
 	// A test jail shares the cgroups with the agent, which may have paused a jail for a snapshot.
-	if o.testedRuntime == "" {
+	if o.TestedRuntime == "" {
 		s.cgroups.thawAll()
 	}
 

@@ -35,5 +35,5 @@ type Options struct {
 	// faster, provided that it passes this test. If TestCommand is nil, they get runc.
 	TestCommand []string
 
-	testedRuntime string // only set in the driver of a test jail
+	TestedRuntime string // only set in the driver of a test jail
 }

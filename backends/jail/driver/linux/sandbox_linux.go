@@ -49,7 +49,7 @@ func (s *system) prepareHost(ctx context.Context, own string) (runtime string, e
 		return "", err
 	}
 
-	return s.chooseRuntime(ctx, cmp.Or(own, s.testedRuntime))
+	return s.chooseRuntime(ctx, cmp.Or(own, s.TestedRuntime))
 }
 
 // checkSandbox rejects a sandbox with a tmpfs in /proc or /sys, with a device that the host lacks, or with a user

@@ -110,7 +110,7 @@ func RunTestJail(ctx context.Context, runtime, dir string) error {
 		return err
 	}
 
-	o := Options{DataDir: dir + "/data", RunDir: dir + "/run", Runs: runs, testedRuntime: runtime}
+	o := Options{DataDir: dir + "/data", RunDir: dir + "/run", Runs: runs, TestedRuntime: runtime}
 
 	d, err := New(o)
 	if err != nil {
