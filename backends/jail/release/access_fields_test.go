@@ -78,6 +78,7 @@ func unsafeFields() map[string]func(*apijail.Spec) {
 
 		"Backup.Secret":      func(s *apijail.Spec) { s.Volumes[0].Backup.Secret = "other" },
 		"Backup.Every":       func(s *apijail.Spec) { s.Volumes[0].Backup.Every = "999h" },
+		"Backup.At":          func(s *apijail.Spec) { s.Volumes[0].Backup.At = "03:00" },
 		"Backup.VerifyEvery": func(s *apijail.Spec) { s.Volumes[0].Backup.VerifyEvery = "999h" },
 		"Backup.Exclude":     func(s *apijail.Spec) { s.Volumes[0].Backup.Exclude = []string{"*"} },
 		"Retention.Last":     func(s *apijail.Spec) { s.Volumes[0].Backup.Keep.Last = 1 },
