@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
@@ -21,15 +22,15 @@ import (
 type observation struct {
 	declared drift.State
 	observed drift.State
-	entry    []string // the user's line in /etc/passwd; nil if there is no such user
-	partial  []string // set instead of entry if the user's creation was interrupted and must be repeated
-	newUID   int      // see uidForNewUser
-	keyOnly  bool     // a new user must get the hash "*" instead of a locked password; see rejectsLocked
-	found    bool     // the declared home exists
-	exposed  bool     // another user could redirect the path of that home
-	joins    bool     // a new user must join an existing group of the same name
-	member   []string // the user's supplementary groups, sorted
-	locked   bool     // the password is locked; only set if passwordLocked is declared
+	entry    []string   // the user's line in /etc/passwd; nil if there is no such user
+	partial  []string   // set instead of entry if the user's creation was interrupted and must be repeated
+	newUID   func() int // see uidForNewUser; nil if the user exists
+	keyOnly  bool       // a new user must get the hash "*" instead of a locked password; see rejectsLocked
+	found    bool       // the declared home exists
+	exposed  bool       // another user could redirect the path of that home
+	joins    bool       // a new user must join an existing group of the same name
+	member   []string   // the user's supplementary groups, sorted
+	locked   bool       // the password is locked; only set if passwordLocked is declared
 	keys     keyFile
 }
 
@@ -101,7 +102,7 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 	}
 
 	if o.entry == nil {
-		o.newUID = d.uidForNewUser(req.Files, users, groups)
+		o.newUID = sync.OnceValue(func() int { return d.uidForNewUser(req.Files, users, groups) })
 		o.keyOnly = d.keys != nil && rejectsLocked(req.Files)
 	}
 

@@ -369,7 +369,8 @@ func (d desired) removePartial(ctx context.Context, c handler.Call, entry []stri
 func (d desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
 	failed := transaction(ctx, c, argv...)
 	if failed == nil && argv[0] == "useradd" {
-		failed = transaction(ctx, c, d.markFinished()...)
+		// This needs no unit, which takes longer than the command: it renames one file, and the mark covers a kill.
+		_, failed = c.Run.Run(ctx, command.Cmd{Argv: d.markFinished(), Finish: true})
 	}
 
 	exit, exited := errors.AsType[*command.ExitError](failed)
@@ -460,8 +461,8 @@ func (d desired) options(is *observation, report drift.Report) (options []string
 	switch {
 	case is.partial != nil && d.uid == nil:
 		options = append(options, "-u", is.partial[uidField]) // reuse the UID, which owns the files in the home
-	case is.newUID != 0:
-		options = append(options, "-u", fmt.Sprint(is.newUID))
+	case is.newUID != nil && is.newUID() != 0:
+		options = append(options, "-u", fmt.Sprint(is.newUID()))
 	}
 
 	if drifted("uid") {

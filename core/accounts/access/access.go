@@ -64,6 +64,10 @@ type LoginPolicy struct {
 
 // Level returns the access that an account certainly has, according to the host's files.
 func (p LoginPolicy) Level(a Account) Level {
+	if !a.Usable && len(a.Keys) == 0 {
+		return None // most accounts, for which the rest takes long
+	}
+
 	groups := a.AllGroups()
 	sshd := p.sshd.ForGroups(groups)
 

@@ -85,13 +85,33 @@ func (p LoginPolicy) CheckFiles(files Files) error {
 	}
 }
 
-// CheckDraft returns an error if a draft, which holds planned changes to the host's files, would lock the
-// administrators out. If the host's present state is unreadable, CheckDraft accepts the draft, because the draft may be
-// what repairs the host.
-func CheckDraft(view *host.View, draft *host.Draft, now time.Time) error {
-	if h, err := Read(Source{Files: host.NewDraft(view), OnlyLogins: true, Now: now}); err == nil {
-		return h.CheckFiles(draft)
+// ReadAdministrators is like Read, but may omit the keys of the accounts that cannot become root, on which no lockout
+// depends. They matter only where su is the way to root.
+func ReadAdministrators(files Files, now time.Time) (LoginPolicy, error) {
+	p, err := Read(Source{Files: files, OnlyLogins: true, Now: now, onlyKeysToRoot: true})
+	if err == nil && p.Accounts["root"].Usable && p.best() != Admin {
+		return Read(Source{Files: files, OnlyLogins: true, Now: now})
 	}
 
-	return nil
+	return p, err
+}
+
+// CheckStep returns an error if a step from one state of the host's files to the next would lock the administrators
+// out. If the earlier state is unreadable, CheckStep accepts the step, because that may be what repairs the host.
+func CheckStep(before, after Files, now time.Time) error {
+	p, err := ReadAdministrators(before, now)
+	if err != nil {
+		return nil
+	}
+
+	if later, err := ReadAdministrators(after, now); err == nil && p.CheckTransition(later) == nil {
+		return nil
+	}
+
+	return p.CheckFiles(after) // which knows whether a former administrator can still log in
+}
+
+// CheckDraft is CheckStep for a draft, which holds planned changes to the host's files.
+func CheckDraft(view *host.View, draft *host.Draft, now time.Time) error {
+	return CheckStep(host.NewDraft(view), draft, now)
 }

@@ -54,6 +54,7 @@ func TestCheckDraft(t *testing.T) {
 		"doubtful, then no sudo": {map[string]string{config: keysCommand, hosttest.Keys: ""}, SudoProgram, gone, nil, true},
 		"doubtful all along":     {map[string]string{config: keysCommand, hosttest.Keys: ""}, "/etc/motd", gone, nil, false},
 		"nobody had sudo":        {map[string]string{"/etc/sudoers": ""}, SSHDProgram, gone, nil, false},
+		"su, and then no key":    {map[string]string{"/etc/sudoers": "", "/etc/shadow": "root:$y$x:1::::::\n", "/home/dana/.ssh/authorized_keys": ""}, hosttest.Keys, gone, nil, true},
 		"but su worked":          {map[string]string{"/etc/sudoers": "", "/etc/shadow": "root:$y$x:1::::::\n"}, SSHDProgram, gone, nil, true},
 	} {
 		h := hosttest.New(t)

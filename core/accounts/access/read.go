@@ -30,6 +30,9 @@ type Source struct {
 	OnlyLogins bool
 	// Now decides which accounts and keys have expired.
 	Now time.Time
+
+	// onlyKeysToRoot leaves out the keys of the accounts that cannot become root. Most of the time goes into those.
+	onlyKeysToRoot bool
 }
 
 // Read returns the LoginPolicy of a host. It fails if an account file, or the configuration of sshd or sudo, is
@@ -82,17 +85,10 @@ func Read(from Source) (policy LoginPolicy, err error) {
 		account := newAccount(entry, index)
 		account.Password = passwords[account.Name]
 
-		for _, file := range policy.keyFiles(account) {
-			text, err := from.KeyFiles.Read(file, maxKeyFile)
-			if err == nil && trust.Distrusts(account, file) == nil {
-				account.Keys = append(account.Keys, validKeys(string(text))...)
-			}
+		// Whether su works on FreeBSD is not known before all accounts are read.
+		if !from.onlyKeysToRoot || policy.isFreeBSD || policy.mayBecomeRoot(account) {
+			account.Keys = policy.readKeys(from, trust, account)
 		}
-
-		account.Keys = slices.DeleteFunc(account.Keys, func(line string) bool {
-			key, _ := accounts.ParseKey(line) // validKeys has parsed the line already
-			return policy.sshd.ForGroups(account.AllGroups()).RejectsKey(from.Files, account.Name, key)
-		})
 
 		policy.Accounts[account.Name] = account
 	}
@@ -108,6 +104,21 @@ func Read(from Source) (policy LoginPolicy, err error) {
 	policy.onlyRoot = err == nil
 
 	return policy, nil
+}
+
+// readKeys returns the lines of an account's authorized_keys files that sshd trusts.
+func (p LoginPolicy) readKeys(from Source, trust FileTrust, a Account) (keys []string) {
+	for _, file := range p.keyFiles(a) {
+		text, err := from.KeyFiles.Read(file, maxKeyFile)
+		if err == nil && trust.Distrusts(a, file) == nil {
+			keys = append(keys, validKeys(string(text))...)
+		}
+	}
+
+	return slices.DeleteFunc(keys, func(line string) bool {
+		key, _ := accounts.ParseKey(line) // validKeys has parsed the line already
+		return p.sshd.ForGroups(a.AllGroups()).RejectsKey(from.Files, a.Name, key)
+	})
 }
 
 // SSHDProgram is the path of the SSH server. Every login needs this program, besides the user's shell.

@@ -85,6 +85,11 @@ func (p LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
 	return possibly, certainly
 }
 
+func (p LoginPolicy) mayBecomeRoot(a Account) bool {
+	possibly, certainly := p.becomesRoot(a)
+	return possibly || certainly
+}
+
 // maySu reports whether an account can become root with su on FreeBSD. It follows the default /etc/pam.d/su, which
 // requires membership of the group wheel. It also requires root's password, unless that password is empty.
 func (p LoginPolicy) maySu(a Account) bool {
