@@ -152,16 +152,17 @@ func (t *Tester) testSudo(ctx context.Context, user string, now access.LoginPoli
 		return regression.Verdict(err, errors.New(rejected), "sudo -n")
 	}
 
+	// env runs any other command, so a rule for it amounts to one for all.
+	if isLocal && !account.Usable {
+		return sudo("sudo refuses this account, which has no password", "setpriv", "--reuid", strconv.Itoa(account.UID),
+			"--regid", strconv.Itoa(account.GID), "--init-groups", "sudo", "-n", "-k", "/usr/bin/env", "true")
+	}
+
 	if err := sudo("sudo refuses", "sudo", "-n", "-l", "-U", user, "/usr/bin/env"); err != nil {
 		return err
 	}
 
 	// Some versions of sudo start PAM's authentication in spite of -n, and pam_faillock would count that against a user
 	// with a password. root needs none, and still passes the rest of PAM.
-	if account.Usable || !isLocal {
-		return sudo("sudo fails", "sudo", "-n", "true")
-	}
-
-	return sudo("sudo fails for this account, which has no password",
-		"setpriv", "--reuid", strconv.Itoa(account.UID), "--regid", strconv.Itoa(account.GID), "--init-groups", "sudo", "-n", "-k", "true")
+	return sudo("sudo fails", "sudo", "-n", "true")
 }

@@ -36,6 +36,12 @@ func (t *Tester) BootCheck() regression.Check {
 	return t.networkCheck("connection after a boot", t.testNFTablesFile)
 }
 
+// PortCheck returns the check that /etc/nftables.conf admits sshd's new port, if it admits the caller's present one. It
+// replaces BootCheck if only sshd changes, and costs little while the port stays.
+func (t *Tester) PortCheck() regression.Check {
+	return t.networkCheck("new port after a boot", t.testNewPort)
+}
+
 func (t *Tester) networkCheck(name string, test func(context.Context) error) regression.Check {
 	return t.check(name, "log in", func(ctx context.Context) error {
 		if t.routeErr != nil {
@@ -177,26 +183,57 @@ func (t *Tester) listeners(ctx context.Context) (all []netip.AddrPort, _ error) 
 	return all, nil
 }
 
-// testNFTablesFile loads the file in a network namespace of its own, and knocks there.
 func (t *Tester) testNFTablesFile(ctx context.Context) error {
-	const (
-		unit = "nftables.service"
-		file = "/etc/nftables.conf"
-	)
-
-	units, err := command.Systemd(t.run).Show(ctx, "UnitFileState", unit)
-	if err != nil {
-		return regression.NoVerdict(err)
-	}
-
-	if units[unit]["UnitFileState"] != "enabled" {
-		return nil
+	if isUsed, err := t.bootLoadsNFTables(ctx); !isUsed {
+		return err
 	}
 
 	route, ports, err := t.destination(ctx)
 	if err != nil {
 		return regression.NoVerdict(err) // the network may wait for its restart, and ConnectionCheck follows that
 	}
+
+	return t.rehearse(ctx, route, ports)
+}
+
+func (t *Tester) testNewPort(ctx context.Context) error {
+	old := t.caller.Server.Port()
+
+	route, ports, err := t.destination(ctx)
+	if err != nil {
+		return regression.NoVerdict(err) // as above
+	}
+
+	if slices.Contains(ports, old) {
+		return nil
+	}
+
+	if isUsed, err := t.bootLoadsNFTables(ctx); !isUsed {
+		return err
+	}
+
+	err = t.rehearse(ctx, route, ports)
+	if err != nil && t.rehearse(ctx, route, []uint16{old}) != nil {
+		return regression.NoVerdict(err)
+	}
+
+	return err
+}
+
+func (t *Tester) bootLoadsNFTables(ctx context.Context) (bool, error) {
+	const unit = "nftables.service"
+
+	units, err := command.Systemd(t.run).Show(ctx, "UnitFileState", unit)
+	if err != nil {
+		return false, regression.NoVerdict(err)
+	}
+
+	return units[unit]["UnitFileState"] == "enabled", nil
+}
+
+// rehearse loads /etc/nftables.conf in a network namespace of its own, and knocks there.
+func (t *Tester) rehearse(ctx context.Context, route tcpprobe.Route, ports []uint16) error {
+	const file = "/etc/nftables.conf"
 
 	isAccepted, err := route.Rehearse(ports, func(namespace string) error {
 		_, err := t.run.Run(ctx, command.Cmd{Argv: []string{"nsenter", "--net=" + namespace, "nft", "-f", file}, Timeout: timeout})

@@ -37,8 +37,17 @@ type baseline struct {
 // serversCheck is the name of the check that an SSH server runs, and starts at boot.
 const serversCheck = "SSH servers"
 
-func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who access.LoginPolicy, consulted *host.Draft) *baseline {
+// newBaseline does not repeat the checks that have passed already.
+func newBaseline(
+	ctx context.Context, env plugin.Env, tree *host.Tree, who access.LoginPolicy, consulted *host.Draft, passed regression.Baseline,
+) *baseline {
 	b := &baseline{env: env, tree: tree, who: who, server: readServers(ctx, env, tree), worked: regression.Baseline{}}
+
+	for name, hasPassed := range passed {
+		if hasPassed {
+			b.worked[name] = true
+		}
+	}
 
 	administrators := who.Administrators()
 	if len(administrators) == 0 && len(b.server.active) == 0 {

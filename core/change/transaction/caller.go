@@ -80,8 +80,11 @@ func (t *Transaction) holdLogin(ctx context.Context, c *change, effects []drift.
 		t.hold(ctx, c, ofLogin(logins.AccountChecks()...)...)
 	}
 
-	if affects(ofNFTables, c.Document, effects) || affects(ofSSH, c.Document, effects) {
+	switch {
+	case affects(ofNFTables, c.Document, effects):
 		t.hold(ctx, c, ofLogin(logins.BootCheck())...)
+	case affects(ofSSH, c.Document, effects):
+		t.hold(ctx, c, ofLogin(logins.PortCheck())...)
 	}
 
 	if mayDoAnything || changesNetwork || c.AffectsAccess {
@@ -115,7 +118,7 @@ func (t *Transaction) loginChecks(caller session.Caller) []heldCheck {
 	logins.ChangesNetwork = true
 
 	// The earlier run may have removed the password.
-	checks := append(logins.AccountChecks(), logins.PasswordCheck(), logins.BootCheck())
+	checks := append(logins.AccountChecks(), logins.PasswordCheck(), logins.BootCheck(), logins.PortCheck())
 
 	return append(ofLogin(checks...), connectionCheck(logins))
 }

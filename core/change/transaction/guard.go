@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/accounts/tools"
 	"github.com/tlspu/keel/core/change/forecast"
+	"github.com/tlspu/keel/core/change/regression"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -44,6 +45,8 @@ type guard struct {
 	consulted *host.Draft
 	// before is the baseline from before the first change that may affect access. review resets it to nil.
 	before *baseline
+	// passed holds the checks that the last review has passed, which the next baseline need not run again.
+	passed regression.Baseline
 	// unchecked is set after a command has been recorded, until recheck has checked the files again.
 	unchecked bool
 }
@@ -70,7 +73,8 @@ func (g *guard) read(files *host.Draft) access.LoginPolicy {
 // concerns reports whether a change to the given path may affect who can log in. The path must contain no symlinks.
 func (g *guard) concerns(files *host.Draft, path string) bool {
 	if g.consulted == nil {
-		g.read(files)
+		g.consulted = files.Clone()
+		_, _ = access.ReadAdministrators(g.consulted, g.env.Now()) // only the visited paths matter
 	}
 
 	return g.consulted.DependsOn(path)
@@ -79,14 +83,14 @@ func (g *guard) concerns(files *host.Draft, path string) bool {
 // try makes one change in the draft by calling the given function. It returns an error if that change locks the
 // administrators out.
 func (g *guard) try(files *host.Draft, stage func() error) error {
-	before := g.read(files)
+	before := files.Clone()
 	defer g.forget()
 
 	if err := stage(); err != nil {
 		return nil // the files are unreadable, so there is no known administrator to protect
 	}
 
-	return before.CheckFiles(files)
+	return access.CheckStep(before, files, g.env.Now())
 }
 
 // foresee simulates the planned effects in order, and returns an error if any of them would lock
@@ -254,7 +258,7 @@ func readAtMost(r io.ReadSeeker, limit int64) ([]byte, error) {
 func (g *guard) remember(ctx context.Context) {
 	if g.before == nil {
 		who := g.read(host.NewDraft(&g.tree.View))
-		g.before = newBaseline(ctx, g.env, g.tree, who, g.consulted)
+		g.before = newBaseline(ctx, g.env, g.tree, who, g.consulted, g.passed)
 	}
 }
 
@@ -279,7 +283,13 @@ func (g *guard) review(ctx context.Context, sensitive bool) (before *baseline, e
 	}
 
 	g.before = nil
+	g.passed = nil
 	g.forget()
 
-	return before, before.check(ctx, sensitive)
+	err = before.check(ctx, sensitive)
+	if err == nil {
+		g.passed = before.worked
+	}
+
+	return before, err
 }

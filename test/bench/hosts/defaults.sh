@@ -1,8 +1,7 @@
 # shellcheck shell=sh
-# Usage: defaults.sh prepare | nothing | motd | nginx | sshd | script [FLAG...]
+# Usage: defaults.sh prepare | nothing | motd | nginx | sshd | script PROGRAM
 # Applies a NodeConfig of the given kind. Each call has new content, except for "nothing".
 kind=$1
-shift
 
 case $kind in
 prepare)
@@ -24,4 +23,4 @@ script) spec="type: command, params: {command: touch /run/$$, creates: /run/$$}"
 esac
 
 echo "{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: $kind}, spec: {$spec}}" >/run/change.yaml
-exec env LOGNAME=admin SSH_CONNECTION='192.0.2.7 50000 192.0.2.1 22' keel apply -f /run/change.yaml "$@"
+exec env LOGNAME=admin SSH_CONNECTION='192.0.2.7 50000 192.0.2.1 22' "$2" apply -f /run/change.yaml
