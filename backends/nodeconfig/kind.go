@@ -39,12 +39,12 @@ func Kind() plugin.Kind {
 
 // Settings holds the NodeConfig-specific flags of apply, diff and validate.
 type Settings struct {
-	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts; apply and diff default to /etc/keel/facts.yaml of the host"`
+	Facts              string `flag:"facts" for:"apply|diff|upgrade|validate" usage:"for NodeConfigs: file with additional facts; apply and diff default to /etc/keel/facts.yaml of the host"`
 	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for file and package NodeConfigs: accept an unknown parameter that resembles a known one"`
 	AllowLoss          bool   `flag:"allow-loss" for:"apply" usage:"for NodeConfigs: let pruning destroy a password or run an undo script, even if you did not pass all NodeConfigs of the host"`
 	NoRestart          bool   `flag:"no-restart" binding:"flag" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
 
-	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff" usage:"for NodeConfigs: how long a started service must stay active"`
+	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff|upgrade" usage:"for NodeConfigs: how long a started service must stay active"`
 }
 
 // settings returns the NodeConfig settings in env. For an agent, which has none, it returns the zero value.

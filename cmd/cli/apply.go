@@ -87,33 +87,45 @@ again.`,
 	}, append([]any{s}, structs...)...)
 }
 
-// apply runs keel apply. It reads the documents, and processes them kind by kind. It either reconciles a document on
-// this host, or sends the document to the agent or server that manages it.
+// apply runs keel apply.
 func (a *app) apply(ctx context.Context, s *applySettings) error {
 	env, err := a.withHost(a.env(a.log()), "root", s.Root, s.ExecMode, s.DryRun)
 	if err != nil {
 		return err
 	}
 
-	env.LockTimeout = s.LockTimeout
-
 	docs, err := a.documents().read(ctx, s.Files)
 	if err != nil {
 		return err
 	}
 
-	if err := a.checkBindings(docs); err != nil {
-		return err
-	}
+	return a.newApplyRun("keel apply", s, env).apply(ctx, docs)
+}
 
-	batches := a.catalog().batches(docs)
-	run := applyRun{app: a, applySettings: s, env: env, results: report.Results{DryRun: s.DryRun}}
+// newApplyRun prepares a run, which the history lists under the given name.
+func (a *app) newApplyRun(name string, s *applySettings, env plugin.Env) *applyRun {
+	run := &applyRun{app: a, applySettings: s, name: name, env: env, results: report.Results{DryRun: s.DryRun}}
 	if s.Output == output.FormatText {
 		run.results.Out = a.out
 	}
 
+	run.env.LockTimeout = s.LockTimeout
 	run.env.Note = run.warn
 	run.env.Inform = run.inform
+
+	return run
+}
+
+// apply processes the documents kind by kind. It either reconciles a document on this host, or sends the document to the
+// agent or server that manages it.
+func (run *applyRun) apply(ctx context.Context, docs []document) error {
+	if err := run.checkBindings(docs); err != nil {
+		return err
+	}
+
+	batches := run.catalog().batches(docs)
+	env := run.env // without the transaction, which open adds
+
 	run.env.ReadErr = readErrors(docs)
 	if run.env.ReadErr != nil {
 		run.noteRefusal(ctx)
@@ -126,8 +138,8 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 
 		defer func() { _ = run.tree.Close() }() // all writes are synced
 
-		if !s.DryRun {
-			run.obstaclesBefore = a.catalog().obstacles(ctx, env, checkBeforeTimeout)
+		if !run.DryRun {
+			run.obstaclesBefore = run.catalog().obstacles(ctx, env, checkBeforeTimeout)
 		}
 	}
 
@@ -140,7 +152,7 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	remote := map[string][]batch{} // by backend
 
 	for _, b := range slices.DeleteFunc(slices.Clone(batches), batch.changesHost) {
-		backend := a.catalog().backendOf(b.kind)
+		backend := run.catalog().backendOf(b.kind)
 		remote[backend] = append(remote[backend], b)
 	}
 
@@ -152,7 +164,7 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 
 		// The documents of one backend may depend on each other across kinds. Send them all together when the loop
 		// reaches the backend's first batch.
-		backend := a.catalog().backendOf(b.kind)
+		backend := run.catalog().backendOf(b.kind)
 		run.submit(ctx, remote[backend])
 		delete(remote, backend)
 	}
@@ -192,6 +204,7 @@ func (run *applyRun) recordPass(ctx context.Context, docs []document) {
 type applyRun struct {
 	*app
 	*applySettings
+	name          string // of the command
 	env           plugin.Env
 	results       report.Results
 	tree          *host.Tree               // nil if no document changes this host
@@ -221,7 +234,7 @@ func (run *applyRun) open() error {
 
 	run.tree = tree.WithNotes(func(sentence string) { run.warn(run.currentTarget, sentence) })
 
-	options, err := run.Options(&tree.View, "keel apply", run.DryRun)
+	options, err := run.Options(&tree.View, run.name, run.DryRun)
 	if err != nil {
 		return errors.Join(err, tree.Close())
 	}

@@ -73,11 +73,15 @@ func (a *app) command() *cobra.Command {
 		setGroup(cmd, documentsGroup)
 	}
 
+	if kind, err := a.catalog().kinds().Lookup(nodeConfigKind); err == nil {
+		root.AddCommand(a.upgradeCommand(kind))
+	}
+
 	root.AddCommand(a.backendsCommand(), a.versionCommand(), exitCodesTopic())
 	a.addBackendCommands(root)
 	a.addRolloutCommand(root)
 
-	listFirst(root, "apply", "compose", "confirm", "diff", "history", "rollout", "status", "undo")
+	listFirst(root, "apply", "compose", "confirm", "diff", "history", "rollout", "status", "undo", "upgrade")
 	groupFlags(child(root, "apply"), "filename", "dry-run", "confirm-within", "root", "output")
 
 	root.SetHelpCommand(helpCommand())

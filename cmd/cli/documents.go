@@ -75,6 +75,13 @@ func (r documentReader) openAll(ctx context.Context, names []string) ([]document
 		docs = append(docs, found...)
 	}
 
+	r.checkKinds(docs)
+
+	return docs, nil
+}
+
+// checkKinds gives each document of an unknown kind an error.
+func (r documentReader) checkKinds(docs []document) {
 	for i := range docs {
 		d := &docs[i]
 		if d.err == nil {
@@ -88,8 +95,6 @@ func (r documentReader) openAll(ctx context.Context, names []string) ([]document
 			d.err = fmt.Errorf("%w%s", d.err, kindHint(r.kinds.Names()))
 		}
 	}
-
-	return docs, nil
 }
 
 // readErrors joins the errors of all documents that failed to load.

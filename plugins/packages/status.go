@@ -58,7 +58,8 @@ func (Handler) Status(ctx context.Context, files *host.View, run command.Runner)
 	return status, err
 }
 
-// latestUpgrades returns the latest upgrade of the whole host, and the latest of each list of names, oldest first.
+// latestUpgrades returns the latest upgrade of the whole host, and then the latest of each list of names since, oldest
+// first.
 func latestUpgrades(files *host.View) (latest []upgradeRecord, _ error) {
 	records, err := loadUpgrades(files, upgradesDir, "")
 	if err != nil {
@@ -75,9 +76,15 @@ func latestUpgrades(files *host.View) (latest []upgradeRecord, _ error) {
 	delete(records, all)
 	delete(records, security)
 
-	for _, list := range append(slices.Collect(maps.Values(records)), ofHost) {
-		if len(list) > 0 {
-			latest = append(latest, slices.MaxFunc(list, byTime))
+	var whole upgradeRecord
+	if len(ofHost) > 0 {
+		whole = slices.MaxFunc(ofHost, byTime)
+		latest = append(latest, whole)
+	}
+
+	for _, list := range records {
+		if r := slices.MaxFunc(list, byTime); r.Time.After(whole.Time) {
+			latest = append(latest, r)
 		}
 	}
 
@@ -102,7 +109,7 @@ func missedProblem(missed host.Transaction, reasons map[string]string) handler.P
 		Title: "Security updates are not installed",
 		Cause: strings.Join(causes, ", "),
 		Remedies: []handler.Remedy{
-			{Purpose: "Remove the cause and apply a new text in upgrade, or install them without checks", Argv: install},
+			{Purpose: "Remove the cause and upgrade again, or install them without checks", Argv: install},
 			{Purpose: "Do without them", Argv: hold},
 		},
 	}

@@ -61,7 +61,7 @@ func (j *job) ensureUpgrade(ctx context.Context) (changed bool, _ error) {
 		_ = j.saveTry(ctx, left) // a full disk must not hide the first cause
 	}
 
-	if errors.Is(err, handler.ErrRestored) {
+	if errors.Is(err, handler.ErrRestored) && j.want.upgrade.Names == nil {
 		err = fmt.Errorf("%w; to install the other updates, add the package that has failed to exclude", err)
 	}
 

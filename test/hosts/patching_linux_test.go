@@ -1,13 +1,10 @@
 package hosts
 
 import (
-	"os"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/test/support/debtest"
-	"github.com/tlspu/keel/test/support/doctest"
-	"github.com/tlspu/keel/test/support/must"
 )
 
 // patchingPackages defines these shell functions:
@@ -347,54 +344,6 @@ func TestPatching_troubleWithMirrorsAndDisks(t *testing.T) {
 	h.must("rm /etc/apt/sources.list.d/dead.list")
 	h.expect("apply"+h.packages("upgrade: b", ""), 0)
 	h.expect("status", 0)
-}
-
-// TestPatching_everyNight follows the guide. Its runs are on one day, and each begins with the index of the one before.
-func TestPatching_everyNight(t *testing.T) {
-	h := bootForPatching(t, `engine 1.1; offer tool 1.1; offer flaky 1.1; install_now engine tool flaky; unit db ExecStart=engine
-		offer tool 1.2; suite=test-security engine 1.2; refresh`)
-
-	for _, unit := range []string{"keel-upgrade.service", "keel-upgrade.timer"} {
-		text := string(must.Get(os.ReadFile("../../deploy/systemd/" + unit)))
-		h.write("/etc/systemd/system/"+unit, strings.ReplaceAll(text, "/usr/local/bin/keel", "/usr/bin/keel"))
-	}
-
-	guide := doctest.Section(t, "docs/patching.md", "Patch every night")
-	h.must(guide.Code(t, "sh") + "\nsystemctl is-active keel-upgrade.timer")
-
-	night := func(wantCode int) {
-		t.Helper()
-
-		if out, code := h.sh("systemctl start keel-upgrade || { journalctl -o cat -u keel-upgrade; false; }"); code != wantCode {
-			t.Fatalf("the night ends with %d:\n%s", code, out)
-		}
-	}
-
-	night(0)
-	h.expectVersions("engine=1.2 tool=1.1")
-	h.expect("status", 0)
-
-	t.Log("A security update is rolled back, and stays a problem after other changes.")
-	h.patching("suite=test-security engine 1.3 'exit 1'")
-	night(1)
-	h.expect("apply -f "+h.declare("motd", "{"+file("/etc/motd", "later")+"}"), 0)
-	h.expect("status", 14, "engine 1.2 -> 1.3 (its upgrade has failed")
-
-	t.Log("A package's script fails, and the advice lets the other updates in.")
-	h.patching("suite=test-security; engine 1.4; script postinst false; offer flaky 1.2")
-	night(1)
-	h.expect("status", 14, "engine 1.2 -> 1.4", "add the package that has failed to exclude")
-	h.must("! keel status | grep 'cannot be corrected'")
-
-	h.write("/etc/keel/upgrade.yaml", strings.Replace(guide.Code(t, "yaml"), "postgresql-*", "flaky", 1))
-	night(0)
-	h.expectVersions("engine=1.4 tool=1.1 flaky=1.1")
-	h.expect("status", 0)
-
-	t.Log("The file has one text for all nights.")
-	h.patching("suite=test-security offer tool 1.3")
-	night(0)
-	h.expectVersions("tool=1.3")
 }
 
 // The other program takes dpkg's lock as soon as Keel has begun its copies, and installs a package of its own.

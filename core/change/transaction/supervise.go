@@ -73,6 +73,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 		return nil
 	}
 
+	t.guard.passed = nil // the host was not locked since
 	t.current = c
 	t.noteRunning(ctx, c, effects)
 	c.isChanging = true
@@ -219,12 +220,17 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	}
 
 	c.restarted = c.restarted || (mayRestart && c.broken == nil)
+	mayHaveStopped := !followsRestarts || mayRestart || c.hasNewPackages() || failure != nil
 
 	t.notePackagesDone(c, false)
 	unchecked := t.afterRestarts(ctx, c)
 
 	ctx = context.WithoutCancel(ctx)
-	t.noteStopped(ctx, c)
+
+	if mayHaveStopped {
+		t.noteStopped(ctx, c)
+	}
+
 	t.noteFailure(ctx, c, failure)
 
 	before, lockout := t.guard.review(ctx, c.HidesOutput())
@@ -335,6 +341,7 @@ func (t *Transaction) Conclude(ctx context.Context, target drift.Target, err err
 
 	isStuck := hasFailed && c.packages.newSeries && c.isOnProbation() && t.Watchdog == nil && !c.isInterrupted
 	if isStuck {
+		t.isStuck = true
 		err = fmt.Errorf("%w\n%s", err, t.seriesAdvice(c))
 	}
 
@@ -353,7 +360,7 @@ func (t *Transaction) Conclude(ctx context.Context, target drift.Target, err err
 	c.Result = history.Failed
 
 	isAutomatic := t.Agent || c.withChecks || t.Undoes != 0 || errors.As(err, new(*drift.Wait))
-	if isAutomatic || isStuck {
+	if isAutomatic || isStuck || t.hasOnlyRestoredPackages(c) {
 		return err
 	}
 
@@ -362,6 +369,17 @@ func (t *Transaction) Conclude(ctx context.Context, target drift.Target, err err
 	}
 
 	return err
+}
+
+// hasOnlyRestoredPackages reports whether a document's one change was to packages, which are back at their versions.
+func (t *Transaction) hasOnlyRestoredPackages(c *change) bool {
+	if !c.packages.isRestored || c.RetryOf != 0 || t.writer == nil {
+		return false
+	}
+
+	records, err := t.writer.Records()
+
+	return err == nil && len(history.Effects(records)[c.Name]) == 1
 }
 
 // ErrorOf returns the error of a target's run without the advice to undo the change, which is wrong once the change is

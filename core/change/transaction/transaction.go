@@ -90,6 +90,7 @@ type pass struct {
 	current   *change // nil outside Supervise, and before Admit
 	latest    map[string]history.Version
 	succeeded []string // the documents whose run succeeded, even without a change
+	isStuck   bool     // a change of a package's series has failed, and stays
 
 	failingChecks map[string][]string // by the name of the document; see NoteFailingChecks
 
@@ -296,6 +297,8 @@ type Summary struct {
 	ConfirmWithin string `json:"confirm_within,omitempty"`
 	// Irreversible names the steps that cannot be reverted if the confirmation does not arrive.
 	Irreversible string `json:"irreversible,omitempty"`
+	// IsDamaged is set if a change has broken the host, and was not rolled back completely.
+	IsDamaged bool `json:"-"`
 }
 
 // Recorded returns the output line with the number of the change, or "" if nothing was changed.
@@ -342,6 +345,7 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 
 	for _, d := range finished.documents {
 		d.Result = cmp.Or(d.Result, history.Interrupted)
+		s.IsDamaged = s.IsDamaged || d.Result == history.PartlyUndone || finished.isStuck
 	}
 
 	err = finished.writer.Close(ctx, finished.documents...)

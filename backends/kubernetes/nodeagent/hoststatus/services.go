@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/change/running"
 	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/ui"
 )
 
@@ -25,8 +26,14 @@ func (s *survey) services(ctx context.Context) error {
 		return slices.ContainsFunc(names, func(name string) bool { return s.failures[name] != "" || s.running[name] })
 	})
 
-	if err != nil || len(owners) == 0 {
+	if err != nil {
 		return err
+	}
+
+	s.nightlyUpgrade(ctx)
+
+	if len(owners) == 0 {
+		return nil
 	}
 
 	crashed, err := running.Host{Run: s.env.Run, Files: &s.tree.View}.Crashed(ctx, slices.Sorted(maps.Keys(owners)))
@@ -38,4 +45,16 @@ func (s *survey) services(ctx context.Context) error {
 	}
 
 	return err
+}
+
+// nightlyUpgrade reports a failed run of keel-upgrade.timer. The history does not show an unreadable document, and a
+// rollback only until the next update is installed.
+func (s *survey) nightlyUpgrade(ctx context.Context) {
+	const unit = "keel-upgrade.service"
+
+	if state, err := command.Systemd(s.env.Run).State(ctx, unit); err == nil && state.ActiveState == "failed" {
+		s.add(ui.Warning, "The nightly upgrade has failed", "Some updates are not installed.",
+			ui.Remedy{Purpose: "Read its log", Command: ui.Shell("journalctl", "-e", "-u", unit)},
+			ui.Remedy{Purpose: "Remove the cause or hold the package, and run it again", Command: ui.Shell("systemctl", "start", unit)})
+	}
 }
