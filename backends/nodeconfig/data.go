@@ -131,6 +131,8 @@ type referencedData struct {
 
 // collect returns the data that a NodeConfig references. The error names everything
 // that is missing and not optional.
+//
+// A missing ConfigMap or Secret therefore fails only the NodeConfigs that use it.
 func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data, error)) (r referencedData, err error) {
 	var errs []error
 	sum := sha256.New()

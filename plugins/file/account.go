@@ -22,6 +22,8 @@ func (a account) named() bool { return a.text != "" }
 
 // id looks up the account's ID on the machine. It returns nil if the parameter is not set. A numeric ID is accepted
 // even if no account has that ID.
+//
+// Names come only from the machine's own files, so an account that exists only in LDAP needs its number.
 func (a account) id(files *host.View) (*int, error) {
 	if !a.named() {
 		return nil, nil

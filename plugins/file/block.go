@@ -62,6 +62,8 @@ func (Block) Describe(params map[string]string) handler.Resource {
 }
 
 // A block holds the lines that a Block resource declares for a file, including the BEGIN and END markers.
+//
+// Only the markers identify a block, so a user may move the block together with its markers.
 type block struct {
 	lines    []string
 	absent   bool

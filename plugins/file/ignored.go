@@ -35,6 +35,8 @@ func (d desired) checkNewContent(files *host.View) error {
 
 // checkTakesEffect returns an error if cron or sudo would silently skip the file once it has the given content. The
 // rules are those of cron(8), run-parts(8) and sudoers(5).
+//
+// A README, a hidden name, and a name that ends in .disabled, .bak, .md or ~ are meant to be skipped, and so pass.
 func (d desired) checkTakesEffect(files *host.View, content []byte) error {
 	dir, name := path.Split(d.path)
 

@@ -163,6 +163,8 @@ func (a *assertion) readKey(v *handler.Values) {
 // Observe runs the assertion's command, and returns the expected and the actual result. It compares
 // the exit status (field "status"). If that matches and the parameter "equals" is set, it compares
 // the output instead (field "value").
+//
+// Only the compared value is shown, and not the rest of the command's output.
 func (Assert) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	a, err := readAssertion(req.Values())
 	if err != nil {
