@@ -43,7 +43,8 @@ const (
 	component = "keel-kata-agent"
 )
 
-// Reasons of Events about the Node.
+// Reasons of Events about the Node. reasonNote warns of a problem that does not fail the run, such as a stopped
+// service.
 const (
 	reasonChanged   = "KataConfigChanged"
 	reasonFailed    = "KataConfigFailed"

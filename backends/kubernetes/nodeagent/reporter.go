@@ -182,6 +182,10 @@ func (r *reporter) logOutcome(o outcome, cause string, prev history) {
 
 // recordEvents emits an Event if a run changed the host, and for each new development since the previous run, such as a
 // new error or a recovery.
+//
+// Changed means that the run changed the host, Failed that it has a new error, and Recovered that it succeeded after a
+// failure. RestartPending means that a restart is still owed, and Orphaned that an undeclared object remains. A needed
+// reboot, a conflict, drift in Audit mode and a rollback have reasons of their own instead of Failed.
 func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 	event := func(eventType, reason, message string) {
 		r.event(o.Target, o.document.UID, eventType, reason, nodeconfig.Truncate(message, v1alpha1.MaxMessage))
