@@ -328,6 +328,9 @@ func (i *inspection) drop(p document.Problem) bool {
 
 // missing returns the paths that make the generated spec incomplete: the required fields that are unreadable or absent,
 // and the authorized_keys lists that were dropped.
+//
+// The required fields are instance.hostname, network.interfaces, security.alerts and security.updates_at_first_boot. If
+// one is missing, keel inspect still writes the spec, and exits with 13.
 func (i inspection) missing() (names []string) {
 	for _, r := range readers() {
 		known := func(found observe.Reading) bool {
