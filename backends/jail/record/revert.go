@@ -29,6 +29,9 @@ type Failure struct {
 }
 
 // TrialInterrupted is the Failure.Cause of a trial that has ended without a verdict on its version.
+//
+// A reboot may have cut a migration short, so the data is restored, but the version is not rejected. If only the agent
+// is killed, the jail stays isolated, and the trial continues with a new timeout.
 const TrialInterrupted = "the trial was interrupted, for example by a reboot"
 
 // HasFailure reports whether the record has a [Failure].

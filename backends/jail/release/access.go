@@ -17,6 +17,16 @@ import (
 // An accessCheck keeps an unattended release from gaining access to the host, or to what other applications own. Whoever
 // can commit to the Compose file would otherwise be root on the host. It also keeps the release from dropping a
 // protection, such as a login, an internal network or a backup.
+//
+// A service may not gain a path, port, device, group, capability, sysctl or namespace of the host, nor a volume,
+// network or Secret from outside the application, nor a name on a network that another application has joined. It may
+// not lose its user, its dropped capabilities, its read-only root, no-new-privileges or an internal network, nor gain
+// an entry in allowFrom. A new service may not be the first that is not limited to internal networks. Existing data may
+// not become a library, and neither the settings nor the repository of a backup may change.
+//
+// An Ingress may not gain a host name, a backend by address, or a deployed service that has no route yet. It may not
+// lose a login or TLS, nor gain an entry in allowedNetworks or trustedProxies. The passwords of a Secret in the Compose
+// file may change.
 type accessCheck struct {
 	set       *jailapi.Set
 	members   []record.Version // the jails of the application

@@ -209,6 +209,8 @@ func (j *judge) afterPatience(jail manager.Jail, result outcome, now time.Time) 
 
 // longestWait returns how long a jail may wait for the same thing. It is longer than any jail of the application may
 // take to start, so that such a jail fails first, with the better explanation.
+//
+// A jail that waits for a running job therefore gets 30 minutes plus the longest deadline of any jail.
 func (j *judge) longestWait(rec record.Record) time.Duration {
 	var longest time.Duration
 

@@ -156,6 +156,9 @@ func (u unattendedPlanner) holderOnTrial() string {
 
 // canTry reports whether a trial could isolate the new version of a jail, test it, and restore all of its data without
 // affecting another jail. It reports false if the spec chooses another way to update.
+//
+// So a service gets no trial if it shares its data, uses the host's network or has order: start-first. Behind an
+// Ingress, failure_action: pause turns the trial off too.
 func (u unattendedPlanner) canTry(next record.Version, outcome []record.Version) bool {
 	spec := &next.Spec.Spec
 	current := u.current(next.Name())

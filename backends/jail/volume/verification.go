@@ -171,6 +171,8 @@ func (v *verification) checkLibraries(ctx context.Context) error {
 
 // partToRead chooses the part of a repository that restic check reads. A weekly verification reads all parts within a
 // year. The part only advances with a success, so a damaged one keeps being reported.
+//
+// A part has about 5 GiB, or more if the repository would otherwise have over 52 parts.
 func (s *subject) partToRead() (part, parts int) {
 	const (
 		partSize = 5 << 30

@@ -63,6 +63,9 @@ func (r Repository) salvage(ctx context.Context, packs []string) error {
 }
 
 // setAside moves pack files of a local repository to damagedDir, from where a later restic can still salvage them.
+//
+// Earlier backups lack the intact data of such a file too, until an operator moves it back, and runs repair index and
+// repair packs with restic 0.17 or later.
 func (r Repository) setAside(packs []string) error {
 	root, err := os.OpenRoot(r.Config.LocalPath())
 	if err != nil {

@@ -99,6 +99,9 @@ func HasReflinks(dir string) bool {
 
 // tracksChanges reports whether change times on the file system of dir are known to be reliable. The file system must
 // update the change time at the first write to a clean page of a memory mapping, which tmpfs, for example, does not.
+//
+// Without reliable change times, a snapshot copies all files while the jails are paused. With them, it copies only the
+// changed files then, but the pause still grows with the number of files.
 func tracksChanges(dir string) bool {
 	var st unix.Statfs_t
 	known := []int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC}

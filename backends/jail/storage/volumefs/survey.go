@@ -54,6 +54,9 @@ type Survey struct {
 // Examine measures a directory, and looks for files that a backup could not restore. It skips files that are
 // deleted meanwhile. Examine returns ErrOverLimit if a path is too long, or if the holes would take far longer to read
 // than the data.
+//
+// The holes may amount to 16 GiB plus 64 times the data. The same limit applies to the data behind additional hard
+// links, which a backup reads once for each link; see [Survey.ManyLinks].
 func Examine(ctx context.Context, dir string) (Survey, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
