@@ -60,6 +60,7 @@ func (h *hostsFiles) fileOf(rec record.Record, roots ...string) (file driver.Fil
 		return file, required, nil
 	}
 
+	// A base image that lists other machines keeps its own file, unless the spec declares a domain or names.
 	if !required && slices.ContainsFunc(roots, rootfs.HasOwnHosts) {
 		return file, false, nil
 	}

@@ -107,6 +107,9 @@ func (p platform) listen(port int, parameters ...string) string {
 }
 
 // capacityOf divides the valid resources of the nginx jail.
+//
+// With the default of 256M, each client address gets 512 requests and 8 large HTTP/2 uploads at full speed on each
+// site. Each backend takes 512 more requests, and the rest get 503.
 func capacityOf(resources apijail.Resources) capacity {
 	percent, _ := resources.CPU.Percent()
 	memory, _ := resources.Memory.Bytes()
