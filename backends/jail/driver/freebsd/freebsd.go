@@ -18,6 +18,10 @@
 // description, which holds the final name, the jail, the inner MAC and the address. It never changes other
 // interfaces. The description only says what a jail should have, so the driver also looks into each jail, but spends
 // at most a tenth of its time on that.
+//
+// The jail web is keel-web to jls and rctl. Its root is the dataset jails/web, a clone of a snapshot of its image. Its
+// epair is named "kl" and 12 digits, with "a" on the bridge and "b" in the jail. Its published ports are rdr rules in
+// the pf anchor keel-ingress.
 package freebsd
 
 import (
