@@ -19,6 +19,10 @@ import (
 // In a sticky directory such as /tmp, a missing path fails with an error that satisfies IsMissing,
 // and passes once root has created it. A path through a mount point in such a directory always
 // fails, because the mount hides who owns the mount point.
+//
+// We rejected passing mount a descriptor, because the next boot reads the path from /etc/fstab without Keel. Keel
+// checks such paths again before it runs a recorded command, or restores an entry of fstab. It does not check the
+// default home that useradd chooses, or the files in a home whose group usermod -g changes.
 func (v *View) CheckFixed(name string) error { return v.checkFixed(name, false) }
 
 // CheckFixedWhileMounted returns an error if an untrusted user could make the path lead somewhere

@@ -12,6 +12,8 @@ import (
 //
 // Keel checks it only where an untrusted user can rename files, or could at the time of the change.
 // Elsewhere, an undo still works after an editor has given the file a new inode.
+//
+// Where Keel does check it, a change must be reverted by hand after the files were restored from a backup.
 type Origin struct {
 	Directory Mark `json:"directory"`
 	// File is zero if the path did not exist.

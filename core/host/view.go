@@ -47,6 +47,15 @@ import (
 // symlink's target may pass through directories of root, and the owner of the symlink's directory is checked too.
 //
 // A View is safe for concurrent use.
+//
+// We rejected os.Root, which refuses the absolute symlinks that hosts are full of, and RESOLVE_IN_ROOT, which follows a
+// user's symlink into a directory of root. Administrators are not trusted either, because not every process with their
+// UID may act as root.
+//
+// The rule has limits. Within a user's tree, a declared file or mode can land in a renamed directory of a third user,
+// or, in a tree that root shares with a group, in a public directory of root. A user can also move a symlink of root
+// into a sticky directory, where Keel follows it. A recursive change refuses to open root's private files to a user who
+// can write above its tree, but cannot notice a file that was moved in from elsewhere.
 type View struct {
 	root             *os.File
 	id               fileID

@@ -1,6 +1,10 @@
 # A user who may write the status of NodeConfigs, but not update NodeConfigs, may change
 # or remove only the entry of one node: the one that the token is bound to. The policy
 # applies to every ServiceAccount without the verb "summarize", see the next policy.
+#
+# The policies in this file read the node's name from the pod's token, which needs Kubernetes 1.32, and deny a request
+# that they cannot evaluate. An agent may not set an observedGeneration above the generation. Its NodeState may have no
+# labels, annotations or finalizers, and it may not change the spec, which holds its slot.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -3,6 +3,10 @@
 #
 # A policy sees the Pod after mutating admission. So it also allows harmless additions that many clusters make, such as
 # a default priority class, proxy variables and pull Secrets.
+#
+# The controller creates Pods only in keel-system-checks, which enforces that standard, and has no Secrets and no roles.
+# The two policies allow only keel check-pod there, from the repository of the node agent's image, for five minutes,
+# without volumes or a critical priority.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -1,5 +1,8 @@
 # Limits the controller's writes to Nodes and KataConfigs. RBAC cannot restrict it to single
 # labels. It applies to no other user. "Keys" are labels and annotations.
+#
+# The controller may change only the kata label, its own annotations, cordons and finalizer, and the two annotations for
+# autoscalers. It may remove the startup taint, but not add it.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

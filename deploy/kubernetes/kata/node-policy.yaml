@@ -1,5 +1,7 @@
 # Limits what Keel's and 5-Spot's agents can change in Nodes. It
 # applies to no other user. In this policy "keys" are labels and annotations.
+#
+# On its own Node, Keel's agent may change its own annotations and remove the kata label, but not choose its source.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

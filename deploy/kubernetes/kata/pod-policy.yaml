@@ -1,6 +1,8 @@
 # Restricts host access in 5spot-system to Keel's and 5-Spot's agents, and each of them
 # to what it needs. This replaces 5-Spot's policy
 # 5spot-agent-pod-security, which rejects the pods of keel-kata-agent.
+#
+# It also denies ephemeral containers in the agent's pod. It does not restrict images.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
