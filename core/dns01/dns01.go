@@ -34,6 +34,11 @@ func (r Record) Relative() string {
 }
 
 // A Provider changes TXT records. Both methods keep any other values that the same name has.
+//
+// Other values must stay because a domain and its wildcard use the same name at the same time. A Provider keeps no
+// state between calls, because after a crash a different process removes the record, and may repeat a removal. It
+// returns an error if the search for a record fails. Some libraries treat that as a missing record, which would then
+// never be removed. It passes the context to each request, because the agent limits the duration of each call with it.
 type Provider interface {
 	// Add publishes a record. It need not wait for propagation.
 	Add(ctx context.Context, r Record) error

@@ -18,6 +18,9 @@ import (
 // labels returns a function that looks up the SELinux label for a new file. The label is "" on a machine without
 // SELinux. If matchpathcon is not installed, the label is "" too, and the function tells the operator so, once for each
 // Ensure.
+//
+// The label is set before the file is renamed into place. restorecon works only afterwards, and a kill in between would
+// leave an unreadable file that shows no drift.
 func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode) (string, error) {
 	reported := false
 	return func(path string, mode fs.FileMode) (string, error) {

@@ -12,6 +12,11 @@
 //   - [IsCorrupt]: no release of Keel wrote this content. The caller may replace it.
 //   - [IsNewer]: a later release wrote it. The caller must stop, and leave the record untouched.
 //   - Any other error: the record could not be read, so its content is unknown.
+//
+// A few files follow other rules. A file needs no record if only its existence matters, such as the one that marks a
+// command as failed. /etc/keel/monitor.json has no version, because every apply generates it again from the instance
+// spec. /var/lib/keel/spec/overlays.yaml is YAML with an optional formatVersion, because the earlier tools for
+// appliances write it too. The kata annotations that 5-Spot defines use 5-Spot's format.
 package statefile
 
 import (

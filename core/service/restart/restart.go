@@ -1,6 +1,11 @@
 // Package restart restarts systemd units and rc.d services after a change, and verifies the result. A Change plans the
 // steps around the change, Pending performs the restarts, and a Journal stores them as a Record, so that a crash
 // neither loses a restart nor repeats it. The nodeconfig backend and the kata agent are the main callers.
+//
+// A process that is killed between a change and its restart finds no drift the next time, and would lose the restart.
+// The journal is therefore saved before the change. Reloads use the same journal. Restarts wait until the end of a
+// pass, where one satisfies all journals. Otherwise eight NodeConfigs that list one unit would hit systemd's start
+// limit, and leave the unit down.
 package restart
 
 import (

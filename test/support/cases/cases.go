@@ -1,5 +1,8 @@
 // Package cases decides how many generated cases a test tries: a sample by default, and all of them
 // with CI=true or KEEL_SOAK=1.
+//
+// Write the loop as "for seed := range cases.Count(300)". Use fixed seeds, so that the smaller sample cannot miss an
+// expected event by chance. CI runs the longest of these tests without the race detector; see test/generated.txt.
 package cases
 
 import "os"

@@ -8,6 +8,9 @@
 //
 // With the flag -update, Check rewrites output that no longer matches. See
 // docs/develop/testing.md.
+//
+// The comparison ignores times, digests, the width of columns, the order of nodes and replicas, cluster addresses and
+// progress lines.
 package doctest
 
 import (

@@ -1,5 +1,7 @@
 // Package golden compares what a test has made with a checked-in file. It defines the flag -update,
 // which rewrites such files, for every test that imports it.
+//
+// test/fixtures holds trees of machines and the expected output for them, with the exit code in the file name.
 package golden
 
 import (

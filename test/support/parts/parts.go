@@ -1,6 +1,21 @@
 // Package parts checks for what tests need besides Go: root, strace, a Debian root. If
 // a part is missing, it skips the test and describes how to get it. With CI=true it fails
 // the test instead, so that a skip never looks like a success.
+//
+// make parts builds the roots from the mirror that the machine itself uses. debian-root is a minimal Debian 13 with
+// systemd, and each NAME.install file in this directory says what another root adds. Kubernetes 1.34 and tools such as
+// helm and SeaweedFS's weed are pinned downloads; see [Path]. etcd, prometheus, wireguard-go and zfs-fuse come from
+// Debian's packages, and pebble has the version of go.mod. zfs-fuse also needs the part /dev/fuse, and [MountXFS] needs
+// mkfs.xfs and /dev/loop-control. Only make parts KEEL_SOAK=1 builds updates-root.
+//
+// The system suites take Keel from KEEL_TEST_BINARY, its image from KEEL_TEST_IMAGE and its Debian package from
+// KEEL_TEST_PACKAGE. Without these variables, a suite builds what it needs. Other variables replace a part:
+//
+// KUBEBUILDER_ASSETS is a directory with the binaries of another Kubernetes release. KEEL_TEST_CONTAINERD is a
+// directory with another containerd and containerd-shim-runc-v2. KEEL_TEST_K0S is the binary of k0s, in place of an
+// imitation that fails in the same ways as k0s 1.34. KEEL_TDNF_ROOT is a root with tdnf, rpmbuild and createrepo_c, in
+// which TestManagers_contractInARoot runs the program that Debian lacks. KEEL_TEST_COMPOSE lists directories, separated
+// by colons, with other people's Compose files one level below, which TestCorpus converts.
 package parts
 
 import (

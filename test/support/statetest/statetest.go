@@ -4,6 +4,11 @@
 // A directory there is named OWNER/GENERATION and mirrors the root of a host. Its files are never
 // edited. When a record changes, create the next generation as an empty directory, and run the
 // tests with KEEL_WRITE_STATE=1: the record is then written there by the real code.
+//
+// The owners are the node agent with its handlers, the kata agent, the Kubernetes controller and an appliance. Format
+// version 1 has two shapes, because two released commits wrote it. The generation 01 and the jail daemons' state-v1
+// have the first. The generation 02 and state-v1b have the records that differ in the second. In a full clone, a test
+// compares the checksums in test/released.sha256 with the released commits themselves.
 package statetest
 
 import (
