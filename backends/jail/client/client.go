@@ -116,7 +116,7 @@ type Response struct {
 
 // Call sends a request to an endpoint and reads the whole response, within requestTimeout. The given name replaces
 // {name} in the endpoint's pattern. The body may be nil.
-func (c *Client) Call(ctx context.Context, pattern, name string, body any) (Response, error) {
+func (c *Client) Call(ctx context.Context, pattern, name string, body any, headers ...string) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
@@ -125,7 +125,7 @@ func (c *Client) Call(ctx context.Context, pattern, name string, body any) (Resp
 		query = "?recreate=true"
 	}
 
-	res, err := c.Send(ctx, pattern, name, query, body)
+	res, err := c.Send(ctx, pattern, name, query, body, headers...)
 	if err != nil {
 		return Response{}, err
 	}
@@ -142,7 +142,7 @@ func (c *Client) Call(ctx context.Context, pattern, name string, body any) (Resp
 		return Response{}, c.Unreachable(ctx, err)
 	}
 
-	return Response{res.StatusCode, text, c.Context != ""}, nil
+	return Response{res.StatusCode, text, c.Context != "" || res.Header.Get("Content-Type") == jailapi.JSON}, nil
 }
 
 // Decode decodes the response body. It ignores unknown keys, because the server may be newer than this client.
@@ -245,7 +245,7 @@ func (c *Client) Send(
 
 // Fetch sends a request with [Client.Call], and decodes the response as a T.
 func Fetch[T any](ctx context.Context, s *Client, pattern, name string, body any) (result T, err error) {
-	got, err := s.Call(ctx, pattern, name, body)
+	got, err := s.Call(ctx, pattern, name, body, "Accept", jailapi.JSON) // which is several times as fast as YAML
 	if err == nil {
 		err = got.Decode(&result)
 	}

@@ -98,6 +98,22 @@ func (d *deployment) set() *jailapi.Set {
 	return set
 }
 
+// mayNeedImages reports whether a pull may have anything to do. It has not if all jails of one host run their images.
+func (d *deployment) mayNeedImages() bool {
+	lacksImage := func(o application.Object) bool {
+		if o.Kind != apijail.Kind {
+			return o.Kind != apijail.SecretKind
+		}
+
+		old, exists := d.plan.Existing(o)
+
+		return !exists || !o.IsDeclared() || !old.Jails[0].Running || old.Jails[0].LastError != "" || old.Jails[0].Record.Spec == nil ||
+			old.Jails[0].Record.Spec.Spec.Image != o.Spec.Image
+	}
+
+	return d.application == "" || len(d.recreate) > 0 || slices.ContainsFunc(d.plan.Store, lacksImage)
+}
+
 // pull downloads the images of a set of documents, on the host or on the nodes that would run the workloads. If that
 // fails, it returns the reason for each affected document. It returns nil on success.
 func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {

@@ -90,7 +90,11 @@ func (d *deployment) makePlan(request application.Request, existing application.
 // run pulls the images and has the server check all documents. If none is refused, it deletes the obsolete objects,
 // stores the documents and waits for them. It reports whether all documents were stored.
 func (d *deployment) run(ctx context.Context) bool {
-	verdicts := d.pull(ctx, d.set())
+	var verdicts verdicts
+	if d.mayNeedImages() {
+		verdicts = d.pull(ctx, d.set())
+	}
+
 	if !verdicts.anyRefused() {
 		verdicts = d.check(ctx)
 		verdicts.warn(d.env)

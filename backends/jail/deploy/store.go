@@ -131,26 +131,33 @@ func (d *deployment) storeIngress(ctx context.Context, o application.Object) sto
 	return storedObject{Result: result, await: await}
 }
 
-// putJail sends a Jail document to the server. To save time, it skips the request for a Compose
-// service that is unchanged and running, unless --wait is given.
-func (d *deployment) putJail(ctx context.Context, o application.Object) (jailapi.Applied, error) {
-	// A skipped request would only make the agent observe the jail and restart it if necessary,
-	// which the agent does every few seconds anyway.
+// needsNoRequest returns the status of a Compose service that is unchanged and running, unless --wait is given. A
+// request would only make the agent observe the jail and restart it if necessary, which it does every few seconds anyway.
+func (d *deployment) needsNoRequest(o application.Object) (jailapi.JailStatus, bool) {
 	old, exists := d.plan.Existing(o)
-
-	isUnchanged := d.verdicts[o.ID()].unchanged && !slices.Contains(d.newRoots, o.ID())
-	staysUp := exists && old.Jails[0].Running && old.Jails[0].LastError == "" && o.Spec.Restart() == apijail.Always
-	isJudged := exists && (d.leavesWatch || !old.Jails[0].Monitoring)
-
-	if isUnchanged && staysUp && isJudged && d.isCompose && !d.server.Wait {
-		return jailapi.Applied{JailStatus: old.Jails[0]}, nil
+	if !exists || !d.isCompose || d.server.Wait {
+		return jailapi.JailStatus{}, false
 	}
 
-	return client.Fetch[jailapi.Applied](ctx, d.server.WithQuery(d.queryOf(o)), jailapi.PutJail, o.Name, o.Document)
+	now := old.Jails[0]
+
+	isUnchanged := d.verdicts[o.ID()].unchanged && !slices.Contains(d.newRoots, o.ID())
+	staysUp := now.Running && now.LastError == "" && o.Spec.Restart() == apijail.Always
+	isJudged := d.leavesWatch || !now.Monitoring
+
+	return now, isUnchanged && staysUp && isJudged
 }
 
 func (d *deployment) storeJail(ctx context.Context, o application.Object) storedObject {
-	applied, err := d.putJail(ctx, o)
+	var err error
+
+	status, isSkipped := d.needsNoRequest(o)
+
+	applied := jailapi.Applied{JailStatus: status}
+	if !isSkipped {
+		applied, err = client.Fetch[jailapi.Applied](ctx, d.server.WithQuery(d.queryOf(o)), jailapi.PutJail, o.Name, o.Document)
+	}
+
 	result := drift.Result{Target: o.ID(), Changed: applied.Changed, Steps: client.Outcomes(applied.Steps), Err: err}
 
 	s := *d.server
@@ -167,8 +174,9 @@ func (d *deployment) storeJail(ctx context.Context, o application.Object) stored
 		}
 
 		// With several documents, the status in the response is out of date, because the other documents were stored in
-		// the meantime.
-		isStale := len(d.plan.Store) > 1
+		// the meantime. They affect an unchanged service only through its dependencies.
+		isAffected := !isSkipped || (len(d.changed) > 0 && len(o.Spec.DependsOn) > 0)
+		isStale := len(d.plan.Store) > 1 && isAffected
 
 		err := s.Follow(ctx, d.env, jailapi.PutJail, o.Document, &applied.JailStatus, isStale)
 		if err != nil && o.Spec.Update != nil {

@@ -310,6 +310,10 @@ func (p *Project) startAtScale(ctx context.Context, s *client.Client, o applicat
 // volumes. It fails if the Compose file gives Docker's name for an existing Keel volume, and Keel would create an empty
 // volume instead.
 func (p *Project) checkExistingData(ctx context.Context) error {
+	if len(p.File.Volumes) == 0 {
+		return nil
+	}
+
 	volumes, err := client.Fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {
 		return err

@@ -421,6 +421,10 @@ func (p *Plan) Existing(o Object) (Object, bool) { return p.existing.Find(o) }
 // PortHolders returns the other jails that currently publish a host port which the workload o
 // needs, and that the same deployment updates.
 func (p *Plan) PortHolders(o Object) Objects {
+	if len(o.Spec.Ports) == 0 {
+		return nil
+	}
+
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
 
 	return p.existing.OfKind(apijail.Kind).Where(func(other Object) bool {
