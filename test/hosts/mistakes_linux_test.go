@@ -35,12 +35,15 @@ const (
 	noBackend  = "the new backend 127.0.0.1:8018 accepts no connection"
 
 	proxySite   = "/etc/nginx/conf.d/proxy.conf"
+	staticSite  = "/etc/nginx/conf.d/static.conf"
 	apacheProxy = "/etc/apache2/conf-enabled/proxy.conf"
 )
 
 func script(text string) string {
 	return fmt.Sprintf("type: command, params: {command: %q, creates: /run/done}", text+" && touch /run/done")
 }
+
+func serve(root string) string { return "server { listen 8085; root " + root + "; }\n" }
 
 func proxyTo(backend string) string {
 	return "server { listen 8082; location / { proxy_pass http://" + backend + "; } }\n"
@@ -98,6 +101,10 @@ func mistakes(postgres string) []change {
 		{"a mistyped suite", "apt", file("/etc/apt/sources.list.d/a.list", "deb http://127.0.0.1/debian stabel main\n"), "does not have a Release file"},
 		{"a mistyped suite of a trusted source", "apt", file("/etc/apt/sources.list.d/a.list", "deb [trusted=yes] http://127.0.0.1/ stabel main\n"), "404"},
 		{"a mistyped backend", "nginx as a proxy", "reload: [nginx], " + file(proxySite, proxyTo("127.0.0.1:8018")), noBackend},
+		{"a mistyped document root", "nginx as a proxy", "reload: [nginx], " + file(staticSite, serve("/srv/shpo")), "root /srv/shpo/ does not exist"},
+		{"a firewall without loopback", "nginx as a proxy",
+			"reload: [nftables], " + file("/etc/nftables.conf", strings.Replace(inputChain("tcp dport 22 accept"), "iif lo accept", "", 1)),
+			"nothing reaches 127.0.0.1:5432"},
 		{"a mistyped backend, no unit", "apache as a proxy", file(apacheProxy, "ProxyPass /shop http://127.0.0.1:8018/\n"), noBackend},
 		{"a mistyped backend", "haproxy as a proxy",
 			"services: [haproxy], type: line, params: {path: /etc/haproxy/haproxy.cfg, match: server one, line: ' server one 127.0.0.1:8018'}", noBackend},
@@ -143,6 +150,11 @@ func correctChanges(postgres string) []change {
 		{"another backend", "nginx as a proxy", "reload: [nginx], " + file(proxySite, proxyTo("127.0.0.1:8080")), correct},
 		{"a backend in an upstream block", "nginx as a proxy", file(proxySite, "upstream shop { server 127.0.0.1:8081; }\n"+proxyTo("shop")), correct},
 		{"a site before its backend", "nginx as a proxy", "reload: [nginx], " + file(nginxSite, strings.Replace(proxyTo("127.0.0.1:8018"), "8082", "8084", 1)), correct},
+		{"another document root", "nginx", "reload: [nginx], " + resources(file(staticSite, serve("/srv/new")), file("/srv/new/index.html", "a")), correct},
+		{"a first site before its files", "ssh",
+			"type: line, params: {path: /etc/nginx/sites-available/default, match: '^\\s+root /', line: ' root /srv/later;'}, reload: [nginx]", correct},
+		{"a port that is closed to local clients", "nginx",
+			"reload: [nftables], " + lineIn("/etc/nftables.conf", "add rule inet filter input tcp dport 5432 drop"), correct},
 		{"a private file in a site", "nginx", "type: file, params: {path: /var/www/html/.env, content: a, mode: '0600'}", correct},
 		{"a site that only its group reads", "nginx", "type: directory, params: {path: /var/www/html, group: www-data, mode: '0750'}", correct},
 		{"a mirror that is down", "apt", file("/etc/apt/sources.list.d/a.sources", "Types: deb\nURIs: http://127.0.0.1:1/\nSuites: a\nComponents: b\n"), correct},
@@ -217,6 +229,8 @@ func bootUsedWebHost(t *testing.T, root string) *host {
 
 	h.write("/srv/harden", "nft -f - <<END\n"+inputChain("")+"END\n")
 	h.write(proxySite, proxyTo("127.0.0.1:8081"))
+	h.write(staticSite, serve("/srv/shop"))
+	h.write("/srv/shop/index.html", "shop")
 	h.write(apacheProxy, "ProxyPass /shop http://127.0.0.1:8081/\n")
 	h.must(`sed -i 's/Listen 80$/Listen 8080/' /etc/apache2/ports.conf; a2enmod proxy_http
 		printf 'listen relay\n bind :8083\n server one 127.0.0.1:8080\n' >>/etc/haproxy/haproxy.cfg

@@ -21,7 +21,7 @@ import (
 )
 
 // This file finds a proxy that was pointed from a backend that accepts connections to one that does not. The proxy's own
-// test passes such a file.
+// test passes such a file. A document root counts as a backend too, which works if it has content.
 //
 // Keel connects only to the addresses that a change has added or removed. It sends no request through the proxy: the
 // answer could not tell a typo from a maintenance page, and would say nothing before the proxy's next reload.
@@ -46,6 +46,8 @@ type proxy struct {
 	config string
 	// backend matches a directive, and has the address as its group.
 	backend *regexp.Regexp
+	// root, if set, does the same for a document root.
+	root *regexp.Regexp
 }
 
 var (
@@ -54,7 +56,8 @@ var (
 	haproxyBackend = regexp.MustCompile(`(?m)^\s*server\s+\S+\s+(\S+)`)
 )
 
-// Backends counts how often a configuration names each address, which is HOST:PORT or the path of a socket.
+// Backends counts how often a configuration names each address, which is HOST:PORT, the path of a socket, or the path
+// of a document root with a final slash.
 type Backends map[string]int
 
 func (p proxy) parse(config string) Backends {
@@ -62,6 +65,12 @@ func (p proxy) parse(config string) Backends {
 
 	for _, match := range p.backend.FindAllStringSubmatch(config, -1) {
 		found[addressOf(match[1])]++
+	}
+
+	if p.root != nil {
+		for _, match := range p.root.FindAllStringSubmatch(config, -1) {
+			found[path.Clean(match[1])+"/"]++
+		}
 	}
 
 	return found
@@ -121,7 +130,7 @@ func (h Host) BackendCheck(of ProgramCheck, before map[string]Backends) (_ Progr
 		return nil
 	}
 
-	redacted := errors.New(of.Unit + " would use a backend that accepts no connection, in place of one that does")
+	redacted := errors.New(of.Unit + " would use a backend or a document root that does not work, in place of one that does")
 
 	return ProgramCheck{Check: Check{Name: name, Run: run, Redacted: redacted}, Unit: of.Unit}, true
 }
@@ -146,6 +155,10 @@ func (h Host) compareBackends(ctx context.Context, before, now Backends) error {
 
 		lost := h.only(ctx, removed, accepts)
 		failure = fmt.Errorf("the new backend %s accepts no connection, but %s does, which it replaces", dead, lost)
+
+		if strings.HasSuffix(dead.String(), "/") {
+			failure = fmt.Errorf("the new document root %s does not exist, and replaces %s", dead, lost)
+		}
 
 		return lost.total() <= added.total()-dead.total(), nil
 	})
@@ -216,6 +229,8 @@ func (h Host) dial(ctx context.Context, address string) answer {
 	switch {
 	case strings.Contains(address, "$"), strings.HasSuffix(address, ":"):
 		return unknown
+	case strings.HasSuffix(address, "/"):
+		return h.inspectRoot(address)
 	case path.IsAbs(address):
 		resolved, err := h.Files.Resolve(address)
 		if err != nil && !host.IsMissing(err) {

@@ -52,13 +52,13 @@ var (
 // programs returns the table of the tests. To add a program, add a row. If the paths of two rows overlap, the
 // narrower one must come first.
 func programs() []program {
-	nginx := &proxy{config: printNginx, backend: nginxBackend}
+	nginx := &proxy{config: printNginx, backend: nginxBackend, root: nginxRoot}
 
 	return []program{
 		{name: "nginx", prefix: "/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`, proxy: nginx},
 		{name: "nginx", prefix: "/usr/local/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`, proxy: nginx},
 		{name: "Apache", prefix: "/etc/apache2/", unit: "apache2.service", label: "apache2ctl -t", script: `apache2ctl -t`,
-			proxy: &proxy{config: printApache, backend: apacheBackend}},
+			proxy: &proxy{config: printApache, backend: apacheBackend, root: apacheRoot}},
 		{name: "HAProxy", prefix: "/etc/haproxy/", unit: "haproxy.service", label: "haproxy -c", script: testHAProxy,
 			proxy: &proxy{config: printHAProxy, backend: haproxyBackend}},
 		{name: "PostgreSQL", prefix: "/etc/postgresql/", rest: postgresCluster, unit: "postgresql@${1}-${2}.service",

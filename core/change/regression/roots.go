@@ -3,9 +3,12 @@ package regression
 import (
 	"context"
 	"errors"
+	"path"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
@@ -89,4 +92,32 @@ func (h Host) testRootsOf(ctx context.Context, s webServer) error {
 	_, err = h.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: programTimeout})
 
 	return Verdict(err, ErrForbidden, s.unit)
+}
+
+// welcomePage matches the start page that the package of a web server installs.
+var welcomePage = regexp.MustCompile(`<title>(Welcome to nginx!|Apache2 \w+ Default Page)`)
+
+// inspectRoot returns accepts for a document root with a site, and refuses for a missing one. A welcome page is no site,
+// so the first site of a server may be configured before it is uploaded.
+func (h Host) inspectRoot(dir string) answer {
+	names, err := h.Files.Inspecting().List(dir)
+	if host.IsMissing(err) {
+		return refuses
+	}
+
+	isContent := func(name string) bool {
+		if !strings.HasPrefix(name, "index.") {
+			return name != "50x.html"
+		}
+
+		page, _ := h.Files.Inspecting().Read(path.Join(dir, name), 1<<20) // what is unreadable is no welcome page
+
+		return !welcomePage.Match(page)
+	}
+
+	if slices.ContainsFunc(names, isContent) {
+		return accepts
+	}
+
+	return unknown
 }

@@ -163,6 +163,10 @@ func (t *Transaction) checkNamed(c *change, name string, caller session.Caller) 
 		return ofAccess[i], t.guards(c)
 	}
 
+	if check := t.loopbackCheck(); check.Name == name {
+		return check, true
+	}
+
 	check, found := t.programs().ForFile(name)
 	if found && check.Name == regression.ProgramOf(name) && check.Name != name {
 		return t.backendCheck(check)

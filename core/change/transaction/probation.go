@@ -166,6 +166,17 @@ func (t *Transaction) backendCheck(program regression.ProgramCheck) (_ heldCheck
 	return heldCheck{ProgramCheck: check, needsRestarts: true}, isProxy
 }
 
+// holdLoopback makes a change of the firewall keep the connections within the host.
+func (t *Transaction) holdLoopback(ctx context.Context, c *change, effects []drift.Effect) {
+	if t.findsRegressions() && affects(ofFirewall, c.Document, effects) {
+		t.hold(ctx, c, t.loopbackCheck())
+	}
+}
+
+func (t *Transaction) loopbackCheck() heldCheck {
+	return heldCheck{ProgramCheck: t.programs().LoopbackCheck(), needsRestarts: true}
+}
+
 // hold makes those of the checks that pass before the pass a condition for keeping the document's changes.
 func (t *Transaction) hold(ctx context.Context, c *change, checks ...heldCheck) {
 	for _, check := range checks {
@@ -426,12 +437,13 @@ func (t *Transaction) explain(b *breakage, blamed attempts, sensitive bool, fail
 		cause = fmt.Errorf("%w; these documents were applied together: %s", cause, handler.Listed(names))
 	}
 
-	if b.unit != "" || IsLockout(cause) || errors.Is(cause, regression.ErrForbidden) || slices.ContainsFunc(blamed.current, (*change).hasNewPackages) {
+	if b.unit != "" || IsLockout(cause) || errors.Is(cause, regression.ErrForbidden) ||
+		errors.Is(cause, regression.ErrLoopback) || slices.ContainsFunc(blamed.current, (*change).hasNewPackages) {
 		return cause
 	}
 
 	if b.test.needsRestarts {
-		return fmt.Errorf("%w\ncorrect the address, or start the new backend first", cause)
+		return fmt.Errorf("%w\ncorrect the address or the path, or provide the new one first", cause)
 	}
 
 	return fmt.Errorf("%w\ncorrect the document, or, if the file becomes valid only later, give it its own validate command", cause)

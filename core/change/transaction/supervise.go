@@ -87,6 +87,7 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	}
 
 	t.holdLogin(ctx, c, effects)
+	t.holdLoopback(ctx, c, effects)
 
 	return nil
 }
