@@ -161,7 +161,9 @@ func (r *Restoration) hasMoreThanFiles() bool {
 // does nothing but write and remove regular files, and remove directories for which isVacant returns true. Call it
 // before Restore.
 func (r *Restoration) MayRedirectPaths(isVacant func(dir string) bool) bool {
-	return r.hasMoreThanFiles() || r.revoked != nil || slices.ContainsFunc(r.records, func(record *host.UndoRecord) bool {
+	mayDoAnything := r.hasMoreThanFiles() && !r.onlyEditsRegularFiles()
+
+	return mayDoAnything || r.revoked != nil || slices.ContainsFunc(r.records, func(record *host.UndoRecord) bool {
 		if record.File == nil {
 			return true
 		}
@@ -178,6 +180,20 @@ func (r *Restoration) MayRedirectPaths(isVacant func(dir string) bool) bool {
 			return !wasPlain || !info.Mode().IsRegular()
 		}
 	})
+}
+
+// onlyEditsRegularFiles reports whether all that Restore does beside its records is to edit parts of regular files.
+func (r *Restoration) onlyEditsRegularFiles() bool {
+	isOther := func(file string) bool {
+		info, err := r.store.tree.Lstat(file)
+		return err != nil || !info.Mode().IsRegular()
+	}
+
+	if _, isEditor := r.handler.(handler.Editor); r.Before != nil && (!isEditor || isOther(r.Before["path"])) {
+		return false
+	}
+
+	return !r.Ran && !r.hasCommands() && !slices.ContainsFunc(r.Edits, func(e edit) bool { return isOther(string(e.Path)) })
 }
 
 // Stays reports whether the object itself remains on the host after pruning. It returns false if only a part of the
