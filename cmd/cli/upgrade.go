@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/updates"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
@@ -36,6 +38,7 @@ type upgradeSettings struct {
 	File        string        `flag:"nodeconfig" usage:"file with the NodeConfig that chooses the updates and has the health checks; the default may be missing"`
 	All         bool          `flag:"all-updates" usage:"install all updates, and not only the security updates"`
 	DryRun      bool          `flag:"dry-run" usage:"show the planned changes without making them"`
+	RetryBroken bool          `flag:"retry-broken" usage:"try the versions that have failed in the last week again"`
 	RebootAt    string        `flag:"reboot-at" usage:"if nothing has failed and the host needs a reboot, schedule one for this time; such as 04:00, or now"`
 	LockTimeout time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 }
@@ -56,7 +59,8 @@ instead. Keel applies it with a new text in its parameter upgrade.
 
 If the updates fail together, Keel tries those of each source package alone, so
 that a broken one holds back no others. Each try is a change in keel history.
-The exit code is 16 if an update has failed then too.`,
+A version that fails alone is left out for a week, unless a newer one comes. The
+exit code is 16 for as long as it is pending.`,
 		Example: `  # As root, list all pending updates
   keel upgrade --all-updates --dry-run
 
@@ -86,12 +90,10 @@ type upgradeRun struct {
 
 	env     plugin.Env
 	content []byte // of the NodeConfig
-	text    string // for the parameter upgrade
+	broken  updates.Broken
 }
 
 func (u *upgradeRun) run(ctx context.Context) (err error) {
-	u.text = "run-" + u.now().Format("2006-01-02T15:04:05.000")
-
 	u.env, err = u.withHost(u.app.env(u.log()), "root", "/", command.Auto, u.DryRun)
 	if err != nil {
 		return err
@@ -106,20 +108,46 @@ func (u *upgradeRun) run(ctx context.Context) (err error) {
 		return exitWith(report.ExitUnreadable, report.Named(u.File, err))
 	}
 
-	whole, err := u.try(ctx, nil)
-	if u.mayGoOn(ctx, whole, err) {
-		err = u.tryEachAlone(ctx, err)
+	tree, err := host.OpenTree(u.env.Root)
+	if err != nil {
+		return err
+	}
+	defer tree.Close() //nolint:errcheck // all writes are synced
+
+	if !u.RetryBroken {
+		u.broken = updates.LoadBroken(tree, u.now())
 	}
 
-	if err != nil || u.DryRun {
+	whole, err := u.try(ctx, nil)
+	if u.DryRun || (err != nil && !u.mayGoOn(ctx, whole, err)) {
 		return err
 	}
 
-	return u.scheduleReboot(ctx)
+	if err != nil {
+		err = u.tryEachAlone(ctx, whole, err)
+	}
+
+	if err == nil {
+		err = u.scheduleReboot(ctx)
+	}
+
+	// Each try has printed its own error.
+	if broken := u.reportBroken(ctx, tree); broken != nil && (err == nil || isSilent(err)) {
+		return broken
+	}
+
+	if err != nil {
+		return err
+	}
+
+	// keel status reports the last night's failure until then. The unit may be missing.
+	_ = command.Systemd(u.env.Run).ResetFailed(ctx, "keel-upgrade.service")
+
+	return nil
 }
 
-// documents returns the NodeConfig for an upgrade of the named packages, or of all that it selects.
-func (u *upgradeRun) documents(names []string) ([]document, error) {
+// documents returns the NodeConfig with the parameters of one try.
+func (u *upgradeRun) documents(names []string, exclude []updates.Update) ([]document, error) {
 	docs, err := split(localfile.InputName(u.File), u.content)
 	if err != nil {
 		return nil, exitWith(report.ExitUnreadable, report.Named(u.File, err))
@@ -134,7 +162,9 @@ func (u *upgradeRun) documents(names []string) ([]document, error) {
 		values = append(values, d.doc.Value)
 	}
 
-	if err := (updates.Edit{Text: u.text, All: u.All, Names: names}).Apply(values); err != nil {
+	text := "run-" + u.now().Format("2006-01-02T15:04:05.000")
+
+	if err := (updates.Edit{Text: text, All: u.All, Names: names, Exclude: exclude}).Apply(values); err != nil {
 		return nil, exitWith(report.ExitInvalid, report.Named(u.File, err))
 	}
 
@@ -143,7 +173,7 @@ func (u *upgradeRun) documents(names []string) ([]document, error) {
 
 // try applies the NodeConfig once. The run is nil if it could not begin.
 func (u *upgradeRun) try(ctx context.Context, names []string) (*applyRun, error) {
-	docs, err := u.documents(names)
+	docs, err := u.documents(names, u.broken.Updates())
 	if err != nil {
 		return nil, err
 	}
@@ -159,24 +189,32 @@ func (u *upgradeRun) try(ctx context.Context, names []string) (*applyRun, error)
 
 // mayGoOn reports whether a try has failed, and has left a host on which further updates can be tried.
 func (u *upgradeRun) mayGoOn(ctx context.Context, run *applyRun, err error) bool {
-	return run != nil && codeOf(err) == report.ExitFailed && ctx.Err() == nil && !u.DryRun && !run.summary.IsDamaged
+	return run != nil && codeOf(err) == report.ExitFailed && ctx.Err() == nil && !run.summary.IsDamaged
 }
 
-// tryEachAlone installs the updates that are still pending one by one, after they have failed together.
-func (u *upgradeRun) tryEachAlone(ctx context.Context, together error) error {
-	groups, err := u.pending(ctx)
-	if err != nil || len(groups) < 2 {
-		return errors.Join(err, together)
+// tryEachAlone installs the updates that are still pending one by one, after they have failed together. It adds those
+// that are rolled back to u.broken.
+func (u *upgradeRun) tryEachAlone(ctx context.Context, whole *applyRun, together error) (failure error) {
+	groups, err := u.pending(ctx, u.broken.Updates())
+	if err != nil || len(groups) == 0 {
+		return cmp.Or(err, together)
 	}
 
-	var failed, causes []string
+	var broken []updates.Update
+	var cause string
 
-	for i, names := range groups {
-		_, _ = fmt.Fprintf(u.out, "\ntrying %s alone (%d of %d)\n", strings.Join(names, ", "), i+1, len(groups))
+	equalFailures := 0
 
-		run, err := u.try(ctx, names)
+	for i, group := range groups {
+		run, err := whole, together
+
+		if len(groups) > 1 {
+			_, _ = fmt.Fprintf(u.out, "\ntrying %s alone (%d of %d)\n", strings.Join(updates.Names(group), ", "), i+1, len(groups))
+			run, err = u.try(ctx, updates.Names(group))
+		}
+
 		if err == nil {
-			causes = nil
+			cause = ""
 			continue
 		}
 
@@ -184,26 +222,52 @@ func (u *upgradeRun) tryEachAlone(ctx context.Context, together error) error {
 			return err
 		}
 
-		failed = append(failed, names...)
-		causes = append(causes, run.firstError())
+		failure = err
 
-		if last := causes[max(0, len(causes)-maxEqualFailures):]; len(last) == maxEqualFailures && len(slices.Compact(slices.Clone(last))) == 1 {
-			return fmt.Errorf("%d updates in a row have failed in the same way, so the others were not tried", maxEqualFailures)
+		if run.summary.Number != 0 { // and not just a failed download, for example
+			broken = append(broken, group...)
+		}
+
+		if run.firstCause() != cause {
+			cause = run.firstCause()
+			equalFailures = 0
+		}
+
+		if equalFailures++; equalFailures == maxEqualFailures {
+			return fmt.Errorf("%d updates in a row have failed in the same way, so the cause is on this host", maxEqualFailures)
 		}
 	}
 
-	if failed == nil {
-		return nil
-	}
+	u.broken.Add(broken, u.now())
 
-	return fmt.Errorf("not updated: %s\nthe next run tries again; to stop that, run apt-mark hold %s",
-		strings.Join(failed, ", "), strings.Join(failed, " "))
+	return failure
 }
 
-func (run *applyRun) firstError() string {
+// reportBroken stores the failed updates that are still pending, and returns an error if there are any.
+func (u *upgradeRun) reportBroken(ctx context.Context, tree *host.Tree) error {
+	if len(u.broken.Failures) > 0 {
+		groups, err := u.pending(ctx, nil)
+		if err != nil {
+			return err
+		}
+
+		u.broken.Keep(slices.Concat(groups...))
+	}
+
+	if err := u.broken.Save(ctx, tree); err != nil || len(u.broken.Failures) == 0 {
+		return err
+	}
+
+	return fmt.Errorf("not updated: %s\nKeel leaves these versions out for a week; to try them again now, run keel upgrade --retry-broken",
+		strings.Join(updates.Names(u.broken.Updates()), ", "))
+}
+
+// firstCause returns the first error of a run, without the description of its rollback.
+func (run *applyRun) firstCause() string {
 	for _, r := range run.results.List {
 		if r.Error != "" {
-			return r.Error
+			cause, _, _ := strings.Cut(r.Error, ";")
+			return cause
 		}
 	}
 
@@ -211,8 +275,8 @@ func (run *applyRun) firstError() string {
 }
 
 // pending returns the packages that the NodeConfig would still update, by their source.
-func (u *upgradeRun) pending(ctx context.Context) ([][]string, error) {
-	docs, err := u.documents(nil)
+func (u *upgradeRun) pending(ctx context.Context, exclude []updates.Update) ([][]updates.Update, error) {
+	docs, err := u.documents(nil, exclude)
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,5 @@
 # Alerts for the metrics of the jail agent and the jail control plane, as a rules file for Prometheus.
-# docs/reference/jail-agent.md and jail-cluster.md describe the metrics.
+# docs/reference/jail-agent.md and docs/cluster-reference.md describe the metrics.
 groups:
   - name: keel-jail-agent
     rules:

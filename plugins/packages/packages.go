@@ -86,7 +86,7 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "exclude",
 			Kind: "list",
-			Help: `With upgrade: packages to leave as they are. "*" stands for any text, as in "postgresql-*".`,
+			Help: `With upgrade: packages to leave as they are. "*" stands for any text, as in "postgresql-*", and NAME=VERSION leaves out one version.`,
 		},
 		{
 			Name: "newSeries",

@@ -44,7 +44,7 @@ func (Handler) Status(ctx context.Context, files *host.View, run command.Runner)
 	if latest := records[len(records)-1]; latest.Unreachable != "" {
 		status.Problems = append(status.Problems, handler.Problem{
 			Title:    "Upgrade " + latest.Text + " could not reach a repository",
-			Cause:    "The updates of " + latest.Unreachable + " are unknown. Repair or remove that source, and apply a new text in upgrade.",
+			Cause:    "The updates of " + latest.Unreachable + " are unknown. Repair or remove that source, and upgrade again.",
 			Remedies: []handler.Remedy{{Purpose: "See the error", Argv: []string{"apt-get", "update"}}},
 		})
 	}

@@ -62,7 +62,7 @@ func (j *job) ensureUpgrade(ctx context.Context) (changed bool, _ error) {
 	}
 
 	if errors.Is(err, handler.ErrRestored) && j.want.upgrade.Names == nil {
-		err = fmt.Errorf("%w; to install the other updates, add the package that has failed to exclude", err)
+		err = fmt.Errorf("%w; none of these updates is installed, and the parameter exclude can leave a package out", err)
 	}
 
 	if err != nil {
@@ -75,6 +75,10 @@ func (j *job) ensureUpgrade(ctx context.Context) (changed bool, _ error) {
 	}
 
 	j.noteUpdates(record)
+
+	if kept := readerOf(j.call.Request).KeptConffiles(ctx, installed); kept != nil {
+		j.call.Note("kept your changes to " + handler.Listed(kept) + "; the package's new version of each ends in .dpkg-dist")
+	}
 
 	return true, j.requestReboot(ctx, installed)
 }
@@ -289,8 +293,20 @@ func readUpgrade(v *handler.Values) *upgrade {
 		v.Fail("names", "a version cannot be combined with upgrade: use a resource of its own")
 	}
 
-	u.Exclude = readPatterns(v, "exclude")
-	u.NewSeries = readPatterns(v, "newSeries")
+	exclude, _ := v.Get("exclude")
+	for _, word := range handler.List(exclude) {
+		if name, version, _ := strings.Cut(word, "="); nameForm.MatchString(name) && versionForm.MatchString(version) && !strings.Contains(version, "*") {
+			u.ExcludeVersions = append(u.ExcludeVersions, word)
+		} else {
+			u.Exclude = append(u.Exclude, word)
+		}
+	}
+
+	newSeries, _ := v.Get("newSeries")
+	u.NewSeries = handler.List(newSeries)
+
+	checkPatterns(v, "exclude", u.Exclude)
+	checkPatterns(v, "newSeries", u.NewSeries)
 
 	units, _ := v.Get("noRestart")
 	for _, pattern := range handler.List(units) {
@@ -304,18 +320,13 @@ func readUpgrade(v *handler.Values) *upgrade {
 	return u
 }
 
-// readPatterns parses a list of the names of packages, in which "*" stands for any text.
-func readPatterns(v *handler.Values, key string) []string {
-	text, _ := v.Get(key)
-	patterns := handler.List(text)
-
+// checkPatterns checks the names of packages, in which "*" stands for any text.
+func checkPatterns(v *handler.Values, key string, patterns []string) {
 	for _, pattern := range patterns {
 		if !nameForm.MatchString(strings.ReplaceAll(pattern, "*", "x")) {
 			v.Fail(key, `%s is not the name of a package: write a name, in which "*" stands for any text`, v.Show(pattern))
 		}
 	}
-
-	return patterns
 }
 
 var errUpgradeNeedsApt = errors.New("upgrade: only apt can install pending updates with a rollback: use the distribution's updater on this host")

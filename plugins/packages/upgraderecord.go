@@ -50,7 +50,9 @@ type missedUpdate struct {
 	To   string `json:"to"`
 }
 
-func (u *upgrade) includes(pattern string) bool { return !slices.Contains(u.Exclude, pattern) }
+func (u *upgrade) exclusions() []string { return slices.Concat(u.Exclude, u.ExcludeVersions) }
+
+func (u *upgrade) includes(pattern string) bool { return !slices.Contains(u.exclusions(), pattern) }
 
 // scope returns the start of the names of the records. It keeps a resource for security updates, for example, apart from
 // one for all updates that happens to have the same text.
@@ -115,7 +117,7 @@ func (u *upgrade) recorded(files *host.View) (isDone bool, latestText string, _ 
 // newRecord returns the record of an upgrade that has made a transaction, and has left the given updates.
 func (j *job) newRecord(installed host.Transaction, left dpkg.Updates) upgradeRecord {
 	u := j.want.upgrade
-	r := upgradeRecord{Text: u.text, Time: j.now().UTC(), Excluded: u.Exclude, NewSeries: u.NewSeries}
+	r := upgradeRecord{Text: u.text, Time: j.now().UTC(), Excluded: u.exclusions(), NewSeries: u.NewSeries}
 	r.LeftOut = left.LeftOut
 	r.Unreachable = j.unreachable
 

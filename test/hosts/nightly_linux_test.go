@@ -52,10 +52,26 @@ func TestPatching_everyNight(t *testing.T) {
 	h.expect("apply -f "+h.declare("motd", "{"+file("/etc/motd", "later")+"}"), 0)
 	h.expect("status", 14, "engine 1.2 -> 1.3 (its upgrade has failed", "apt-mark hold flaky engine\n", "The nightly upgrade has failed")
 
+	t.Log("The next night causes no outage, and still installs what is new.")
+	h.patching("suite=test-security; conffile /etc/aaa.conf 1; offer aaa 1.3")
+
+	db := h.invocation("db")
+	h.night(1)
+	h.expectVersions("aaa=1.3 engine=1.2 flaky=1.1")
+	h.expect("status", 14, "engine 1.2 -> 1.3 (version 1.3 is excluded)")
+
+	if h.invocation("db") != db {
+		t.Error("the broken version was tried again")
+	}
+
+	h.patching("echo mine >/etc/aaa.conf; suite=test-security; conffile /etc/aaa.conf 2; offer aaa 1.4")
+	h.expect("upgrade", 16, "kept your changes to /etc/aaa.conf", "not updated: engine, flaky")
+	h.expect("upgrade --retry-broken", 16, "trying engine alone")
+
 	t.Log("One gets a fix, and the other is excluded.")
 	h.patching("suite=test-security engine 1.4")
 	h.write("/etc/keel/upgrade.yaml", strings.Replace(guide.Code(t, "yaml"), "postgresql-*", "flaky", 1))
-	h.night(0)
+	h.expect("upgrade", 0)
 	h.expectVersions("engine=1.4 flaky=1.1")
 	h.expect("status", 0)
 
@@ -67,9 +83,9 @@ func TestPatching_everyNight(t *testing.T) {
 }
 
 func TestPatching_aNightStopsIfNoPackageIsTheCause(t *testing.T) {
-	h := bootForNights(t, `for p in a b c d; do offer p-$p 1.1; install_now p-$p; suite=test-security offer p-$p 1.2; done; refresh`)
-	h.write("/etc/keel/upgrade.yaml", `{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: updates},
-  spec: {type: package, params: {upgrade: now}, rollout: {minReadySeconds: 1, healthChecks: ["false"]}}}`)
+	h := bootForNights(t, `for p in a b c d; do offer p-$p 1.1; install_now p-$p; suite=test-security offer p-$p 1.2; done; refresh
+		unit db "ExecStartPre=sh -c '! grep -qr 1.2 /usr/share/p-?'\nExecStart=sleep infinity"
+		echo 'DPkg::Post-Invoke {"systemctl restart db || true";};' >/etc/apt/apt.conf.d/hook`)
 
 	if out := h.expect("upgrade", 16, "trying p-c alone (3 of 4)", "failed in the same way"); strings.Contains(out, "p-d alone") {
 		t.Errorf("it goes on:\n%s", out)
@@ -94,7 +110,7 @@ func TestPatching_aNightSchedulesAReboot(t *testing.T) {
 	h.expect("upgrade --reboot-at four", 1, "such as 04:00")
 	h.expect("upgrade --reboot-at 04:00", 0)
 
-	h.patching("touch /run/reboot-required; script postinst false; suite=test-security offer tool 1.2")
+	h.patching("touch /run/reboot-required; script postinst false; suite=test-security offer tool 1.2; refresh")
 	h.expect("upgrade --reboot-at 04:00", 16)
 
 	h.patching("suite=test-security offer tool 1.3")

@@ -31,6 +31,9 @@ type Selection struct {
 	// their series. Both are patterns of path.Match.
 	Exclude   []string
 	NewSeries []string
+	// ExcludeVersions has single versions to leave out, as NAME=VERSION. Such a security update still counts as missed,
+	// because the user waits for the next one.
+	ExcludeVersions []string
 	// Forbids, if set, reports whether a pin forbids a version of a package. The version is empty for a removal.
 	Forbids func(name, version string) bool
 }
@@ -203,6 +206,8 @@ func (s *selector) objection(c host.PackageChange, mayLeaveSeries bool) string {
 		return "a removal"
 	case s.restriction(c.Name) != "":
 		return s.restriction(c.Name)
+	case slices.Contains(s.ExcludeVersions, bare(c.Name)+"="+c.To):
+		return "version " + c.To + " is excluded"
 	case s.Forbids != nil && s.Forbids(c.Name, c.To):
 		return "pinned by another resource"
 	case leavesSeries(c) && !mayLeaveSeries:

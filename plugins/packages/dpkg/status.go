@@ -1,6 +1,7 @@
 package dpkg
 
 import (
+	"context"
 	"strings"
 
 	"github.com/tlspu/keel/core/host"
@@ -36,4 +37,27 @@ func StillPending(files *host.View, updates host.Transaction) (pending host.Tran
 	}
 
 	return pending, err
+}
+
+// KeptConffiles returns the configuration files of upgraded packages for which dpkg has kept the administrator's version,
+// and has put the package's beside it.
+func (r Reader) KeptConffiles(ctx context.Context, t host.Transaction) (files []string) {
+	var names []string
+	for _, c := range t {
+		names = append(names, c.Name)
+	}
+
+	if names == nil {
+		return nil
+	}
+
+	out, _ := r.query(ctx, append([]string{"dpkg-query", "-W", "-f", `${Conffiles}\n`, "--"}, names...)...) // it is only for a note
+
+	for line := range strings.Lines(out) {
+		if file, _, _ := strings.Cut(strings.TrimSpace(line), " "); file != "" && r.exists(file+".dpkg-dist") {
+			files = append(files, file)
+		}
+	}
+
+	return files
 }

@@ -1,5 +1,5 @@
 // Package updates holds what keel upgrade knows about the parameter upgrade of the package handler: where a document has
-// it, and which packages its comparison lists.
+// it, which packages its comparison lists, and which of them have failed before.
 package updates
 
 import (
@@ -18,6 +18,24 @@ import (
 const Default = `{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: nightly-updates},
   spec: {type: package, params: {upgrade: now, security: "true"}}}`
 
+// An Update is a new version of an installed package.
+type Update struct {
+	Name    string `json:"name"` // without the architecture
+	Version string `json:"version"`
+}
+
+// String returns the form that the parameter exclude takes.
+func (u Update) String() string { return u.Name + "=" + u.Version }
+
+// Names returns the names of the packages.
+func Names(updates []Update) (names []string) {
+	for _, u := range updates {
+		names = append(names, u.Name)
+	}
+
+	return names
+}
+
 // An Edit replaces parameters of an upgrade.
 type Edit struct {
 	// Text must be new for each run, because a host makes only one upgrade for each text.
@@ -26,6 +44,8 @@ type Edit struct {
 	All bool
 	// Names, unless it is nil, limits the upgrade to these packages.
 	Names []string
+	// Exclude is added to the parameter of that name.
+	Exclude []Update
 }
 
 // Apply edits the one upgrade that the documents must have.
@@ -55,6 +75,23 @@ func (e Edit) Apply(documents []*apidoc.Value) error {
 		set(found[0], "security", "false")
 	}
 
+	if e.Exclude != nil {
+		var words []string
+		if own := found[0].Get("exclude"); own != nil {
+			words = strings.Fields(own.Text)
+
+			for _, item := range own.Items {
+				words = append(words, item.Text)
+			}
+		}
+
+		for _, u := range e.Exclude {
+			words = append(words, u.String())
+		}
+
+		set(found[0], "exclude", strings.Join(words, " "))
+	}
+
 	if e.Names != nil {
 		remove(found[0], "name")
 		set(found[0], "names", strings.Join(e.Names, " "))
@@ -76,33 +113,32 @@ func set(mapping *apidoc.Value, key, text string) {
 	mapping.Entries = append(mapping.Entries, apidoc.Entry{Key: scalar(key), Value: scalar(text)})
 }
 
-// Pending returns the installed packages that an upgrade would change, given its comparison with the host. It groups
-// them by their source package, because such packages usually need each other.
-func Pending(ctx context.Context, run command.Runner, findings drift.Report) (groups [][]string, _ error) {
-	var pending []string
+// Pending returns the updates that an upgrade would install, given its comparison with the host. It groups them by their
+// source package, because such packages usually need each other.
+func Pending(ctx context.Context, run command.Runner, findings drift.Report) (groups [][]Update, _ error) {
+	versions := map[string]string{}
 
 	for _, f := range findings {
 		isPackage := len(f.Path) >= 2 && f.Path[len(f.Path)-2] == "packages"
 
-		if isPackage && f.Verdict == drift.Drift && f.Declared != nil && f.Observed != nil {
-			pending = append(pending, f.Path[len(f.Path)-1])
+		if version, isSet := f.Declared.(string); isPackage && isSet && f.Verdict == drift.Drift && f.Observed != nil {
+			name, _, _ := strings.Cut(f.Path[len(f.Path)-1], ":")
+			versions[name] = version
 		}
 	}
 
-	if pending == nil {
+	if len(versions) == 0 {
 		return nil, nil
 	}
 
-	argv := append([]string{"dpkg-query", "-W", "-f", `${source:Package} ${Package}\n`, "--"}, pending...)
-	out, err := run.Run(ctx, command.Cmd{Argv: argv, Query: true})
+	argv := []string{"dpkg-query", "-W", "-f", `${source:Package} ${Package}\n`, "--"}
+	out, err := run.Run(ctx, command.Cmd{Argv: slices.AppendSeq(argv, maps.Keys(versions)), Query: true})
 
-	bySource := map[string][]string{}
+	bySource := map[string][]Update{}
 
-	for line := range strings.Lines(string(out)) {
+	for _, line := range slices.Compact(slices.Sorted(strings.Lines(string(out)))) { // there is one for each architecture
 		source, name, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if !slices.Contains(bySource[source], name) { // it may be installed for several architectures
-			bySource[source] = append(bySource[source], name)
-		}
+		bySource[source] = append(bySource[source], Update{Name: name, Version: versions[name]})
 	}
 
 	for _, source := range slices.Sorted(maps.Keys(bySource)) {
