@@ -29,7 +29,7 @@ func imageCommands() []plugin.Command {
 		Summary:  "import a saved image or a root file system",
 		Settings: kindSettings,
 		Long: `Import an image from a tar archive, which may be compressed. Use - as FILE to
-read standard input.
+read standard input. For xz, the agent's host needs the program xz.
 
 If NAME starts with base/, the archive must contain a root file system. For any
 other NAME, it must be an OCI or Docker archive, such as podman save or docker
