@@ -359,6 +359,7 @@ func TestApply_noticesATimerThatIsNotScheduled(t *testing.T) {
 		for bad, want := range map[string]string{s.text(3): "bad setting", strings.Replace(s.text(1), "*:*:*", "*-02-30", 1): "not scheduled"} {
 			// systemd schedules a timer only while its job is not running.
 			h.expect("apply -f "+declare(strings.Replace(s.text(1), "*:*:*", "*-02-29", 1)), 0)
+			h.must("systemctl stop job.timer 'job@*'; systemctl start job.timer")
 			h.await("systemctl show job.timer | grep -x SubState=waiting")
 
 			h.expect("apply -f "+declare(bad), 16, "rolled back: ", want)
