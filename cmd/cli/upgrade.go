@@ -123,8 +123,14 @@ func (u *upgradeRun) run(ctx context.Context) (err error) {
 		return err
 	}
 
+	known := len(u.broken.Failures)
+
 	if err != nil {
 		err = u.tryEachAlone(ctx, whole, err)
+	}
+
+	if err != nil && len(u.broken.Failures) == known {
+		return err // no package is to blame, and an earlier one must not hide the cause
 	}
 
 	if err == nil {

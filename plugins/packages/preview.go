@@ -76,6 +76,8 @@ func firstAptError(err error) string {
 
 func (c client) forecastWith(ctx context.Context, req handler.Request, r dpkg.Reader) (f forecast) {
 	selection, err := c.selectionOf(req)
+	selection.AllFixes = req.IsPreview
+
 	if err == nil {
 		f.unusedKernels, _ = r.UnusedKernels(ctx, selection) // Ensure goes on without them too
 		f.Updates, err = r.Pending(ctx, selection)
@@ -127,6 +129,11 @@ func (c client) observeUpgrade(ctx context.Context, req handler.Request) (declar
 func (f forecast) states() (declared, observed drift.State) {
 	add := func(t host.Transaction, hint string) {
 		for _, change := range t {
+			hint := hint
+			if f.Fixes.Index(change.Name) >= 0 {
+				hint = strings.TrimSuffix("a security update, "+hint, ", ")
+			}
+
 			path := drift.Path{"packages", change.Name}
 			declared = append(declared, drift.Field{Path: path, Value: versionOrNil(change.To)})
 			observed = append(observed, drift.Field{Path: path, Value: versionOrNil(change.From), Hint: hint})

@@ -226,6 +226,8 @@ func (j *job) servicesOfExcluded(ctx context.Context) ([]string, error) {
 func (j *job) noteUpdates(r upgradeRecord) {
 	if r.Installed != nil {
 		j.call.Inform("upgraded " + handler.Listed(r.Installed))
+	} else {
+		j.call.Inform("there is no update to install")
 	}
 
 	if leftOut := r.describeLeftOut(); leftOut != "" {

@@ -37,7 +37,7 @@ func TestPatching_everyNight(t *testing.T) {
 	guide := doctest.Section(t, "docs/patching.md", "Patch every night")
 	h.must(guide.Code(t, "sh") + "\nsystemctl is-active keel-upgrade.timer")
 
-	h.expect("upgrade --all-updates --dry-run", 0, "packages.engine: 1.1 -> 1.2", "packages.tool: 1.1 -> 1.2")
+	h.expect("upgrade --all-updates --dry-run", 0, "packages.engine: 1.1 -> 1.2; a security update", "packages.tool: 1.1 -> 1.2\n")
 	h.night(0)
 	h.expectVersions("engine=1.2 tool=1.1")
 	h.expect("status", 0)
@@ -58,7 +58,7 @@ func TestPatching_everyNight(t *testing.T) {
 	db := h.invocation("db")
 	h.night(1)
 	h.expectVersions("aaa=1.3 engine=1.2 flaky=1.1")
-	h.expect("status", 14, "engine 1.2 -> 1.3 (version 1.3 is excluded)")
+	h.expect("status", 14, "engine 1.2 -> 1.3 (1.3 has failed before")
 
 	if h.invocation("db") != db {
 		t.Error("the broken version was tried again")
@@ -76,7 +76,7 @@ func TestPatching_everyNight(t *testing.T) {
 	h.expect("status", 0)
 
 	t.Log("A mistake in the file is a problem.")
-	h.write("/etc/keel/upgrade.yaml", strings.Replace(guide.Code(t, "yaml"), "upgrade:", "upgarde:", 1))
+	h.write("/etc/keel/upgrade.yaml", strings.Replace(guide.Code(t, "yaml"), "upgrade:", "update:", 1))
 	h.night(1)
 	h.expect("status", 14, "The nightly upgrade has failed")
 	h.expect("upgrade", 3, "exactly one resource must have the parameter upgrade")
@@ -122,4 +122,21 @@ func TestPatching_aNightSchedulesAReboot(t *testing.T) {
 	if got := strings.TrimSpace(h.must("cat /run/shutdowns")); got != "-r 04:00" {
 		t.Errorf("shutdown got the arguments %q", got)
 	}
+}
+
+func TestPatching_reportsAServiceThatFailsAtTheNextBoot(t *testing.T) {
+	h := bootForNights(t, `engine 1.1; install_now engine; unit db ExecStart=engine; touch /run/first-boot
+		suite=test-security engine 1.2 'test -e /run/first-boot'; refresh`)
+
+	h.expect("upgrade", 0)
+	h.expect("status", 0)
+
+	h.must("rm /run/first-boot; systemctl restart db || true") // as a boot does
+	h.await("systemctl is-failed db")
+	h.expect("upgrade", 0, "there is no update to install")
+	h.expect("status", 14, "Service db.service has failed", "keel undo 1")
+
+	h.expect("undo 1", 0)
+	h.must("systemctl is-active db")
+	h.expect("status", 0)
 }

@@ -27,6 +27,9 @@ type Selection struct {
 	Names []string
 	// Security limits the upgrade to the packages with a security update, and to what they need.
 	Security bool
+	// AllFixes makes Updates.Fixes complete without Security, which takes a further query. Otherwise it lacks the updates
+	// whose candidate does not say that it comes from a security suite.
+	AllFixes bool
 	// Exclude has the names of the packages that must stay as they are, and NewSeries the names of those that may change
 	// their series. Both are patterns of path.Match.
 	Exclude   []string
@@ -159,7 +162,7 @@ func (s *selector) loadPolicies(ctx context.Context, possible simulation) (err e
 	names := slices.Sorted(maps.Keys(s.leftOut))
 
 	for _, c := range possible.changes {
-		if s.Security && c.From != "" && !mentionsSecurity(possible.origins[c.Name]) {
+		if (s.Security || s.AllFixes) && c.From != "" && !mentionsSecurity(possible.origins[c.Name]) {
 			names = append(names, c.Name)
 		}
 	}
@@ -207,7 +210,7 @@ func (s *selector) objection(c host.PackageChange, mayLeaveSeries bool) string {
 	case s.restriction(c.Name) != "":
 		return s.restriction(c.Name)
 	case slices.Contains(s.ExcludeVersions, bare(c.Name)+"="+c.To):
-		return "version " + c.To + " is excluded"
+		return c.To + " has failed before, or is excluded"
 	case s.Forbids != nil && s.Forbids(c.Name, c.To):
 		return "pinned by another resource"
 	case leavesSeries(c) && !mayLeaveSeries:
