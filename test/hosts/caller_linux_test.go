@@ -108,6 +108,24 @@ func TestCaller_movesToAnotherPort(t *testing.T) {
 	_ = conn.Close()
 }
 
+// The firewall is not loaded yet, so only the next boot would close the port.
+func TestCaller_keepsAPortThatTheNextBootAdmits(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	h.caller = &login{user: "admin"}
+
+	h.write("/etc/nftables.conf", inputChain("tcp dport 22 accept"))
+	h.must("systemctl enable nftables")
+
+	move := "apply -f " + h.declare("x", "{"+file(allowUsers, "Port 2222\n")+"}")
+	h.expect(move, 16, "rolled back: ", "with the rules of /etc/nftables.conf")
+
+	t.Log("A file that closes the old port too is not the fault of this change.")
+	h.write("/etc/nftables.conf", inputChain(""))
+	h.expect(move, 0)
+}
+
 // ufw rejects the sixth connection within 30 seconds.
 func TestCaller_isNotLockedOutByTheTest(t *testing.T) {
 	t.Parallel()
