@@ -214,7 +214,9 @@ func TestDefaults_mistakesAndCorrectChanges(t *testing.T) {
 
 				t.Run(c.consumer+", "+c.name, func(t *testing.T) {
 					h.t = t
-					h.expectVerdict(c, i%20 == 0 || strings.Contains(c.spec, "ufw"))
+
+					canBoot := !strings.Contains(c.spec, " loop") // the host is a container without loop devices
+					h.expectVerdict(c, (i%20 == 0 && canBoot) || strings.Contains(c.spec, "ufw"))
 				})
 			}
 		})
