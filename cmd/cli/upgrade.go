@@ -212,7 +212,8 @@ func (u *upgradeRun) tryEachAlone(ctx context.Context, whole *applyRun, together
 	equalFailures := 0
 
 	for i, group := range groups {
-		run, err := whole, together
+		run := whole
+		err := together
 
 		if len(groups) > 1 {
 			_, _ = fmt.Fprintf(u.out, "\ntrying %s alone (%d of %d)\n", strings.Join(updates.Names(group), ", "), i+1, len(groups))
@@ -239,7 +240,9 @@ func (u *upgradeRun) tryEachAlone(ctx context.Context, whole *applyRun, together
 			equalFailures = 0
 		}
 
-		if equalFailures++; equalFailures == maxEqualFailures {
+		equalFailures++
+
+		if equalFailures == maxEqualFailures {
 			return fmt.Errorf("%d updates in a row have failed in the same way, so the cause is on this host", maxEqualFailures)
 		}
 	}
