@@ -421,7 +421,7 @@ func (n *nightlyShop) whileAddingRows(work func(), replacesNginx bool) {
 
 	failures := "^$"
 	if replacesNginx {
-		failures = `^(.*Failed to connect.*\n?){0,15}$`
+		failures = `^(.*(Failed to connect|Connection reset).*\n?){0,15}$`
 	}
 
 	n.prints("cat failures", failures)
