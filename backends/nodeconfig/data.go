@@ -157,6 +157,7 @@ func collect(spec v1alpha1.NodeConfigSpec, find func(key string) (*v1alpha1.Data
 				o.Values = data.Values
 
 				if kind == v1alpha1.SecretKind {
+					// The digest is published in the API, where a hash of the values would let a reader guess them.
 					sum.Write(packed([]string{string(data.UID), data.ResourceVersion}))
 					contents = append(contents, o.Key...)
 					contents = append(contents, packed(data.Values)...)

@@ -12,7 +12,7 @@ import (
 // overrideExcludes returns a dnf option that makes the named packages visible if dnf's configuration excludes them. It
 // returns nil if none is excluded. For example, the kubeadm installation guide excludes the kubelet, so that only a
 // deliberate command changes it. The option disables exclusions only in the sections that exclude one of the named
-// packages.
+// packages, but it disables all exclusions of those sections.
 func (d dnf) overrideExcludes(files *host.View, names ...string) ([]string, error) {
 	repositories, err := files.List("/etc/yum.repos.d")
 	if err != nil && !host.IsMissing(err) {

@@ -29,7 +29,8 @@ type pin struct {
 	version string // may contain "*"; empty accepts any version
 }
 
-// desired is the declared state of the packages.
+// desired is the declared state of the packages. Keel changes all of them in one transaction, so that they can depend
+// on each other's exact versions.
 type desired struct {
 	packages    []pin
 	absent      bool

@@ -42,7 +42,8 @@ type backend struct {
 	checker     update.NodeChecker
 	// leftovers is nil in the same cases.
 	leftovers leftoverStore
-	// snapshot is set if the first read of the source is complete and final, as with --source=dir --once.
+	// snapshot is set if the first read of the source is complete and final, as with --source=dir --once. It is not
+	// set for an API server, where a file that looks unmanaged may belong to a NodeConfig that is about to be created.
 	snapshot bool
 	// updateMetrics exports the health of the source after each sync.
 	updateMetrics func(*catalog)

@@ -157,7 +157,8 @@ func (m member) useAPIServer(ctx context.Context) outcomes {
 }
 
 // findLeaders checks that the scheduler and the controller manager each have a leader. This detects a component that
-// passes its probes but never starts to work.
+// passes its probes but never starts to work. If the updated node runs a standby, the leader on another node passes
+// this check, so a setting that fails only in a leader is not detected.
 func (m member) findLeaders(ctx context.Context) outcomes {
 	found := outcomes{}
 

@@ -15,6 +15,9 @@ import (
 
 // hashPolicies returns the value for Observation.NetworkPolicies. It maps the UID of each pod to a hash of the versions
 // of the NetworkPolicies that select the pod. A pod that no policy selects has no entry.
+//
+// The custom resources of network plugins are not read, so a pod that such a policy cuts off during an update counts
+// against the update.
 func hashPolicies(ctx context.Context, api Pods, pods []corev1.Pod) (map[string]string, error) {
 	byNamespace := map[string][]*corev1.Pod{}
 

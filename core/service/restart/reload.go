@@ -67,7 +67,8 @@ func booted(machine *host.View) bool {
 }
 
 // IsUnitFile reports whether a daemon-reload reads the named file. It follows symlinks in
-// parent directories.
+// parent directories. It does not recognize a unit file that is stored elsewhere, and only symlinked into a directory
+// of units.
 func IsUnitFile(machine *host.View, name string) bool {
 	rest := ""
 	for at := path.Clean(name); ; at = path.Dir(at) {
