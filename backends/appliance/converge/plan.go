@@ -28,6 +28,8 @@ import (
 // Methods such as write and ensure add a step only if the host differs from the desired state. They do not return
 // errors, but store them in the plan. If any error is recorded, the whole task is refused before it makes its first
 // change.
+//
+// A planner makes every change through such methods, so that a dry run can show the change and an undo can revert it.
 type plan struct {
 	*task
 	host   observe.Inspector

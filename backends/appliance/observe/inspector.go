@@ -4,6 +4,10 @@
 // [Inspector] gives the reader read-only access to the host's files and commands. The host is either the live system or
 // an offline root, such as a mounted image, on which no commands run.
 //
+// A reader interprets a configuration file as the program that uses the file does, such as sshd_config as sshd would.
+// If that program would reject the file, or would read another value than the spec declares, the field must never be
+// reported as the same. If the reader cannot tell what the program would do, the field is unknown.
+//
 // The readers themselves are in the subpackages database, network, system and tls. Package appliance runs the same
 // readers for diff, inspect and apply.
 package observe
