@@ -75,7 +75,8 @@ func Load(ctx context.Context, provider, file string) (Settings, error) {
 }
 
 // LoadFile reads settings from a file of NAME=VALUE lines. It fails if anyone but the file's owner has access to the
-// file.
+// file. Empty lines and lines that begin with # are skipped. A value may be in single or double quotes, and nothing in
+// it is expanded.
 func LoadFile(ctx context.Context, file string) (Settings, error) {
 	settings := Settings{}
 	data, err := ReadSecret(ctx, file)

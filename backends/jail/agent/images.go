@@ -124,6 +124,8 @@ func (h imageHandlers) importArchive(w http.ResponseWriter, r *http.Request) err
 	return send(w, r, http.StatusOK, struct{}{})
 }
 
+// resolve serves [jailapi.ResolveImage]. The body may hold registry logins from the cluster's Secrets. They are used
+// for this lookup only and are never stored, because this node may never run the workload.
 func (h imageHandlers) resolve(ctx context.Context, r request) (int, any, error) {
 	var logins apijail.Logins
 	if len(r.body) > 0 && json.Unmarshal(r.body, &logins) != nil {

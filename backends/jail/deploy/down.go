@@ -261,7 +261,7 @@ func implicitVolumes(workloads application.Objects) (names []string) {
 
 // deleteVolumes destroys the volumes of the deleted services, for keel compose down --volumes. The members argument
 // describes those services as they were before the deletion. A volume that is still in use, or may belong to another
-// project, is kept with a warning.
+// project, is kept with a warning. For example, the Compose file of a staging copy may name the production volume.
 func (p *Project) deleteVolumes(ctx context.Context, members application.Objects) error {
 	volumes, err := client.Fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {

@@ -192,7 +192,8 @@ func (w *watch) visitError(err error) error {
 }
 
 // checkLiveness runs the liveness probe once. A failure does not restart the command, because the monitor probes more
-// often than the spec asks for. Only the probe's regular schedule may cause a restart.
+// often than the spec asks for. Only the probe's regular schedule may cause a restart. The probe does not run during a
+// trial, so that it cannot interrupt a long migration.
 func (*monitor) checkLiveness(ctx context.Context, p *prober, w *watch) error {
 	check := w.record.Spec.Spec.LivenessProbe
 	if check == nil || w.record.Update.Stage == record.Probing {

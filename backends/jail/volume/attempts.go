@@ -41,7 +41,8 @@ var errPostponed = errors.New("the backup was postponed")
 
 // reported returns the backup error to show to the user. It returns nil if the backup failed only
 // because the repository or the volume was busy, unless that has gone on for so long that the retry
-// delay has reached maxBackupRetry.
+// delay has reached maxBackupRetry. A busy repository is normal if hosts share it: restic locks the
+// whole repository to remove old backups, so that removal and another host's backup exclude each other.
 func (f backupFailure) reported() error {
 	isPostponed := errors.Is(f.err, errUploading) || errors.Is(f.err, errPostponed) || errors.Is(f.err, restic.ErrLocked)
 	if isPostponed && f.pause < maxBackupRetry {
