@@ -15,8 +15,10 @@ import (
 const (
 	// DefaultWindow is the usual value for Verifier.Window: how long a unit must stay up after its start.
 	DefaultWindow = 5 * time.Second
-	// pollInterval is how often a Verifier checks units and calls Interrupt.
+	// pollInterval is how often a Verifier calls Interrupt, and checks a unit that is starting or has just started.
 	pollInterval = 250 * time.Millisecond
+	// maxPollInterval is the longest time between two checks of a unit.
+	maxPollInterval = time.Second
 	// startTimeout is how long a unit may take to become active. It is systemd's default.
 	startTimeout = 90 * time.Second
 )
@@ -69,9 +71,9 @@ func (v Verifier) IsBroken(s State) bool {
 type Invocation struct {
 	Unit string
 
-	state   State
-	elapsed <-chan time.Time // fires at the end of the window; nil until the unit is active
-	stable  bool
+	state  State
+	since  time.Time // the start of the window; zero until the unit is active
+	stable bool
 }
 
 // Track starts the period for which a unit must stay up (Verifier.Window), given the unit's current state. Pass the
@@ -81,7 +83,7 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 
 	invocation := &Invocation{Unit: unit, state: s, stable: stable}
 	if s.Active() {
-		invocation.elapsed = time.After(v.Window)
+		invocation.since = time.Now()
 	}
 
 	return invocation
@@ -90,10 +92,12 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 // Await blocks until all units have stayed active for Verifier.Window. It returns a *UnitError as soon as one fails,
 // exits, is restarted automatically or has a State.Defect.
 func (v Verifier) Await(ctx context.Context, manager Manager, units ...*Invocation) error {
-	timeout := time.After(startTimeout + v.Window)
+	deadline := time.Now().Add(startTimeout + v.Window)
 	units = slices.DeleteFunc(slices.Clone(units), func(i *Invocation) bool { return i.stable })
 	for {
 		var waiting []string
+		pause := maxPollInterval
+
 		for _, i := range units {
 			if err := v.poll(ctx, manager, i); err != nil {
 				return err
@@ -101,24 +105,39 @@ func (v Verifier) Await(ctx context.Context, manager Manager, units ...*Invocati
 
 			if !i.stable {
 				waiting = append(waiting, i.Unit+" is "+i.state.ActiveState+" and did not become active")
+				pause = min(pause, v.untilNextPoll(i))
 			}
 		}
 
 		if waiting == nil {
 			return nil
 		}
-		if fired(timeout) {
+		if !time.Now().Before(deadline) {
 			return fmt.Errorf("%s: %w", strings.Join(waiting, "; "), context.DeadlineExceeded)
 		}
 
-		if err := v.Pause(ctx); err != nil {
-			return err
+		for ; pause > 0; pause -= pollInterval {
+			if err := v.Pause(ctx); err != nil {
+				return err
+			}
 		}
 	}
 }
 
+// untilNextPoll grows with the time for which the unit has been up, because most crashes come early, and each poll
+// starts a process. No crash is missed, since systemd keeps a unit's failure and counts its restarts.
+func (v Verifier) untilNextPoll(i *Invocation) time.Duration {
+	if i.since.IsZero() {
+		return pollInterval
+	}
+
+	up := time.Since(i.since)
+
+	return max(pollInterval, min(up, v.Window-up))
+}
+
 func (v Verifier) poll(ctx context.Context, manager Manager, i *Invocation) error {
-	elapsed := fired(i.elapsed) // before the query, so that the state covers the whole window
+	elapsed := time.Since(i.since) >= v.Window // before the query, so that the state covers the whole window
 	s, err := manager.State(ctx, i.Unit)
 	switch {
 	case err != nil:
@@ -131,7 +150,7 @@ func (v Verifier) poll(ctx context.Context, manager Manager, i *Invocation) erro
 		return v.Diagnose(ctx, manager, i.Unit, s)
 	case !s.HasJob && (s.ActiveState == "failed" || s.ActiveState == "inactive"):
 		return v.Diagnose(ctx, manager, i.Unit, s)
-	case !s.Active() || i.elapsed == nil || s.InvocationID != i.state.InvocationID:
+	case !s.Active() || i.since.IsZero() || s.InvocationID != i.state.InvocationID:
 		// Still starting, or restarted on request, for example along with a unit that it
 		// requires. The window starts over.
 		*i = *v.Track(i.Unit, s)
@@ -140,15 +159,6 @@ func (v Verifier) poll(ctx context.Context, manager Manager, i *Invocation) erro
 	}
 
 	return nil
-}
-
-func fired(timer <-chan time.Time) bool {
-	select {
-	case <-timer:
-		return true
-	default:
-		return false
-	}
 }
 
 // Pause waits for one poll interval. It fails if ctx is done or the wait is interrupted.

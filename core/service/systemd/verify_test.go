@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -53,6 +54,26 @@ func TestVerifier_Await(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestVerifier_Await_pollsLessOftenWithTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var polls []time.Duration
+
+		start, unit := time.Now(), timeline("", "")
+		c := Client{Query: func(ctx context.Context, argv []string) ([]byte, error) {
+			polls = append(polls, time.Since(start)/time.Millisecond)
+			return unit.Query(ctx, argv)
+		}}
+
+		v := Verifier{Window: DefaultWindow}
+		s, _ := unit.State(t.Context(), "a")
+		err := v.Await(t.Context(), c, v.Track("a", s))
+
+		if want := []time.Duration{0, 250, 500, 1000, 2000, 3000, 4000, 5000}; err != nil || !slices.Equal(polls, want) {
+			t.Errorf("got %v after polls at %d ms, want polls at %d ms", err, polls, want)
+		}
+	})
 }
 
 func TestState_StartedSince(t *testing.T) {
