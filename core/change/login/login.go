@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/accounts/session"
@@ -23,7 +24,7 @@ import (
 type Tester struct {
 	caller session.Caller
 	run    command.Runner
-	policy func() access.LoginPolicy
+	read   func() access.LoginPolicy
 
 	// The following fields describe the host before the changes.
 	earlier  access.LoginPolicy
@@ -32,8 +33,9 @@ type Tester struct {
 	firewall *netstate.Snapshot // nil until the first test of the connection
 
 	// The following fields hold what is known since the last call of Forget.
-	hadSession map[string]bool     // by user; see testKeys
-	answers    map[string]settings // by the command line of sshd
+	policy     func() access.LoginPolicy // calls read at most once
+	hadSession map[string]bool           // by user; see testKeys
+	answers    map[string]settings       // by the command line of sshd
 
 	// ChangesNetwork is set if the command changes sshd, a firewall or the network. Otherwise it only may do so, through
 	// a script or a package.
@@ -41,10 +43,11 @@ type Tester struct {
 }
 
 // NewTester returns a Tester for the host on which this process runs. Call it before the first change. The function
-// policy reads the host's files as they are at the time of the call.
-func NewTester(caller session.Caller, run command.Runner, policy func() access.LoginPolicy) *Tester {
-	t := &Tester{caller: caller, run: access.WithPrivsepDir(run), policy: policy, earlier: policy()}
+// read reads the host's files as they are at the time of the call.
+func NewTester(caller session.Caller, run command.Runner, read func() access.LoginPolicy) *Tester {
+	t := &Tester{caller: caller, run: access.WithPrivsepDir(run), read: read}
 	t.Forget()
+	t.earlier = t.policy()
 	t.route, t.routeErr = tcpprobe.FindRoute(caller.Client.Addr(), caller.Server.Addr())
 
 	return t
@@ -52,6 +55,7 @@ func NewTester(caller session.Caller, run command.Runner, policy func() access.L
 
 // Forget must be called before each change to the host, so that no check relies on the result of an earlier one.
 func (t *Tester) Forget() {
+	t.policy = sync.OnceValue(t.read)
 	t.hadSession = map[string]bool{}
 	t.answers = map[string]settings{}
 }
