@@ -13,6 +13,7 @@ prepare)
 	ip link set client up
 	ip address add 192.0.2.1/24 dev eth0
 	systemctl enable --now ssh nftables
+	loginctl enable-linger admin # a caller is logged in, so a further login starts no service manager
 	exit
 	;;
 nothing) spec="type: file, params: {path: /etc/ssh/sshd_config.d/b.conf, content: '# same'}, reload: [ssh]" ;;
