@@ -201,6 +201,16 @@ func TestPrune_noticesASymlinkThatItHasRestored(t *testing.T) {
 	r.wantLastFile(t)
 }
 
+func TestPrune_noticesASymlinkOfAnUndoScript(t *testing.T) {
+	r, _ := newHostWithStoppedClock(t)
+
+	command := `{name: link, type: command, params: {command: touch etc/done, creates: /etc/done, undo: "ln -sfn real etc/link"}}`
+
+	r.converge(t, pruned("first", command), pruned("one", lastFile))
+	r.converge(t, pruned("first"), pruned("one"), claimsThroughLink())
+	r.wantLastFile(t)
+}
+
 func TestPrune_noticesASymlinkOfAResource(t *testing.T) {
 	r, _ := newHostWithStoppedClock(t)
 

@@ -993,3 +993,28 @@ func TestDecline_keepsTheWholeObject(t *testing.T) {
 		t.Errorf("acts: %t, stays: %t", r.Acts(), r.Stays())
 	}
 }
+
+func TestRestoration_MayRedirectPaths(t *testing.T) {
+	for name, tt := range map[string]struct {
+		afterwards func(*fixture)
+		want       bool
+	}{
+		"an edit of a regular file": {afterwards: func(*fixture) {}},
+		"an edit beside a command":  {afterwards: (*fixture).recordCommand, want: true},
+		"an edit of what is now a symlink": {want: true, afterwards: func(f *fixture) {
+			must.NoError(f.t, os.Rename(f.root+file, f.root+"/etc/b"))
+			must.NoError(f.t, os.Symlink("b", f.root+file))
+		}},
+	} {
+		f := newFixture(t)
+		f.edit("old\nnew\n")
+		tt.afterwards(f)
+
+		r, err := f.object().Prepare(t.Context(), file, func(files []string) ([]string, error) { return files, nil })
+		must.NoError(t, err)
+
+		if got := r.MayRedirectPaths(func(string) bool { return true }); got != tt.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
