@@ -214,21 +214,17 @@ func (a *Admission) Seed(ctx context.Context, volume string, fill func(dir strin
 		return err
 	}
 
-	claim, err := a.guard.acquire(ctx, creating(), volume)
-	if err != nil {
-		return err
-	}
-	defer claim.release()
-
-	if a.store.isBlank(ctx, volume) {
-		if err := a.store.withContent(ctx, Dataset(a.store.Pool, volume), fill); err != nil {
-			return err
+	return a.backups.snapshots.with(ctx, creating(), []string{volume}, func(ctx context.Context, claim *volumeClaim) error {
+		if a.store.isBlank(ctx, volume) {
+			if err := a.backups.snapshots.fillBlank(ctx, claim, fill); err != nil {
+				return err
+			}
 		}
-	}
 
-	_, err = a.store.metadata.Update(ctx, volume, func(l *metadata.Volume) { l.Unseeded = false })
+		_, err := a.store.metadata.Update(ctx, volume, func(l *metadata.Volume) { l.Unseeded = false })
 
-	return err
+		return err
+	})
 }
 
 // PromoteEmpty allows a jail that is waiting for a missing volume to start with a new, empty volume instead. The

@@ -381,6 +381,18 @@ func TestSeed_fillsOnlyAnEmptyImportAndOnlyOnce(t *testing.T) {
 			importEmpty(f)
 			f.equal("seeds", countSeeds(f), 1)
 		},
+		"a copy that ends halfway is repeated": func(f *fixture) {
+			importEmpty(f)
+
+			write := func(dir, text string) error { return os.WriteFile(dir+"/rows", []byte(text), 0o600) }
+
+			f.is(f.Admission.Seed(f.ctx, "new", func(dir string) error { return errors.Join(write(dir, "ha"), io.EOF) }), io.EOF)
+			f.restart()
+			f.do(f.Admission.Seed(f.ctx, "new", func(dir string) error { return write(dir, "halves") }))
+
+			f.has("new", "halves")
+			f.equal("snapshots", len(f.snapshots()), 0)
+		},
 		"files were added by hand": func(f *fixture) {
 			importEmpty(f)
 			f.write("new", "rows")

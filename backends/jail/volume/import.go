@@ -65,3 +65,23 @@ func (s *snapshotter) importVolume(
 
 	return restored.Kept, err
 }
+
+// fillBlank gives content to an empty volume, which the caller has locked, and no jail has mounted. The volume stays
+// empty until the content is complete.
+func (s *snapshotter) fillBlank(ctx context.Context, claim *volumeClaim, fill func(dir string) error) error {
+	volume := claim.volumes[0]
+
+	filled, err := s.create(ctx, causeTransfer, claim.volumes, func(name string) error {
+		return s.store.Driver.Snapshots.Add(ctx, name, Dataset(s.store.Pool, volume), fill)
+	})
+	if err != nil {
+		return err
+	}
+
+	kept, err := s.replaceContent(ctx, causeRestore, filled.Name, claim.volumes, nil)
+	if err == nil {
+		s.destroyIfEmpty(ctx, kept, volume)
+	}
+
+	return err
+}
