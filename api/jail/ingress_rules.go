@@ -337,7 +337,8 @@ func (v ingressValidator) exactPath(at document.Path, text string) {
 		fmt.Sprintf("must be a clean path such as /new/, of at most %d letters, digits and /._~@:+-", maxPrefix))
 }
 
-// findRedirectLoop returns a host and path whose visitor would be redirected forever, or "".
+// findRedirectLoop returns a host and path whose visitor would be redirected forever, or "". It cannot see a loop
+// through another Ingress or the application.
 func (s *IngressSpec) findRedirectLoop() string {
 	hosts := s.Hosts()
 

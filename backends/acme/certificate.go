@@ -189,6 +189,8 @@ func (c *certificate) openProvider(ctx context.Context) (err error) {
 	return nil
 }
 
+// removeIfExpired deletes the files of a certificate that is no longer wanted. It waits for the expiry, so that a
+// recreated Ingress needs no new order.
 func (c *certificate) removeIfExpired() error {
 	c.state.LastError = ""
 

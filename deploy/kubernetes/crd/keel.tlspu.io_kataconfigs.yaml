@@ -155,6 +155,7 @@ spec:
                     description: |-
                       HealthChecks are shell commands that run on the host during an update, in addition to the built-in checks. Each
                       command must exit with 0 within 10 seconds. A check that already fails before the update is reported and skipped.
+                      A command that the host lacks is not skipped, and must pass after the update.
                     items:
                       maxLength: 4096
                       minLength: 1
