@@ -209,6 +209,7 @@ func (b buildHost) run(t *testing.T) {
 		"rebuilds":  testRebuilds,
 		"buildkeys": testBuildKeys,
 		"badbuilds": testBadBuilds,
+		"several":   testSeveralBuilds,
 		"pulled":    testBuiltOrPulled,
 		"nightly":   testNightlyBuilds,
 	}
@@ -261,6 +262,25 @@ func testRebuilds(_ buildHost, p project) {
 	p.eventually("keel get jail/rebuilds-web -o yaml | grep '^ready: false'")
 
 	p.compose("down --rmi local", `deleted +image/localhost/rebuilds-web`)
+}
+
+// testSeveralBuilds has a slow base image, a service that begins with it, and one that is independent of both.
+func testSeveralBuilds(_ buildHost, p project) {
+	const service = `%s: {build: {dockerfile_inline: "FROM %s\nRUN %s"}, command: [sleep, 1d], stop_grace_period: 0s}`
+
+	declare := func(ofBase, ofOther string) {
+		p.edit(fmt.Sprintf(service, "a", "nginx", ofBase), fmt.Sprintf(service, "b", "nginx", ofOther),
+			fmt.Sprintf(service, "c", "several-a", "cp /base /copy"))
+	}
+
+	declare("sleep 3; echo one >/base", "echo independent")
+	p.prints(p.prelude+"GOMAXPROCS=3 keel compose up --wait 2>&1", `(?m)^b \| .*independent`)
+	p.compose("exec c cat /copy", "^one$")
+
+	p.Log("a failure stops the slow build, and changes no image")
+	declare("sleep 600; echo two >/base", "sleep 1; false")
+	p.fails(p.prelude+"GOMAXPROCS=3 timeout 120 keel compose up --wait --build", "cannot build b: ")
+	p.compose("run --rm a cat /base 2>/dev/null", "^one$")
 }
 
 func testBuildKeys(_ buildHost, p project) {

@@ -65,6 +65,43 @@ func TestBuild_likeDockerCompose(t *testing.T) {
 	}
 }
 
+// BenchmarkTenBuilds measures up -d --build for ten services that each have a small image, if one of them has changed.
+func BenchmarkTenBuilds(b *testing.B) {
+	const services, rounds = 10, 3
+
+	h := bootBuildHost(b)
+	h.startDocker()
+
+	seconds := map[string][]float64{}
+
+	// The first round builds all images.
+	for round := range rounds + 1 {
+		for _, program := range []string{"docker", "keel"} {
+			p := h.newProject(program, "")
+
+			var declared []string
+
+			for i := range services {
+				declared = append(declared, fmt.Sprintf("s%d: {build: s%[1]d, command: [sleep, 1d], stop_signal: SIGKILL}", i))
+				p.write(fmt.Sprintf("%s/s%d/Dockerfile", p.dir, i), "FROM nginx\nCOPY page /")
+				p.write(fmt.Sprintf("%s/s%d/page", p.dir, i), fmt.Sprint(program, i))
+			}
+
+			p.edit(declared...)
+			p.write(p.dir+"/s0/page", fmt.Sprint(program, " round ", round))
+
+			if took := p.seconds(p.prelude + program + " compose up -d --build"); round > 0 {
+				seconds[program] = append(seconds[program], took)
+			}
+
+			p.sh(p.prelude + program + " compose up -d --wait")
+		}
+	}
+
+	b.ReportMetric(median(seconds["keel"]), "s")
+	b.ReportMetric(median(seconds["keel"])/median(seconds["docker"]), "keel/docker")
+}
+
 // BenchmarkBuild measures the time from a one-line edit until the service answers with it, through up -d --build. Docker
 // Compose and Keel take turns on one host. The small image has 2 MB, and the large one 300 MB.
 //

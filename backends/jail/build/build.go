@@ -13,6 +13,9 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
@@ -32,7 +35,7 @@ const (
 type Options struct {
 	Builder string        // empty means Auto
 	Timeout time.Duration // for each run of the builder; 0 means no limit
-	Out     io.Writer     // gets the builder's output
+	Out     io.Writer     // gets notes, and the output of a push
 
 	// Dir is Keel's directory for builds, with buildah's images and the lock. Default: [DefaultDir].
 	Dir string
@@ -69,7 +72,9 @@ type Session struct {
 
 	builder   builder
 	lock      *os.File
-	hasFailed bool
+	preparing sync.Mutex // a builder may write its configuration
+	builds    atomic.Int64
+	hasFailed atomic.Bool
 }
 
 // Open finds a builder, and waits for any other session to end. The caller must close the Session.
@@ -142,31 +147,46 @@ func (w *workspace) lock(ctx context.Context) (*os.File, error) {
 	return lock, nil
 }
 
-// Build builds an image in the builder's store.
-func (s *Session) Build(ctx context.Context, spec *Spec) (err error) {
-	defer func() { s.hasFailed = s.hasFailed || err != nil }()
+// Build builds an image in the builder's store, and returns the builder's ID for it. That is usually the digest of the
+// image's configuration. Builds may run at the same time, except as [Spec.MayAffect] says.
+func (s *Session) Build(ctx context.Context, spec *Spec, out io.Writer) (id string, err error) {
+	defer func() { s.hasFailed.CompareAndSwap(false, err != nil) }()
 
+	s.preparing.Lock()
 	cmd, err := s.builder.prepare(ctx, spec)
+	s.preparing.Unlock()
+
 	if err != nil {
-		return err
+		return "", err
 	}
+
+	idFile := fmt.Sprint(s.Dir, "/id-", s.builds.Add(1))
+	defer os.Remove(idFile) //nolint:errcheck // the next session replaces it
+
+	addFlag(&cmd, "iidfile", idFile)
 
 	release, err := spec.addTo(&cmd)
 	defer release()
 
 	if err != nil {
-		return err
+		return "", err
 	}
 
-	err = s.run(ctx, cmd)
+	err = s.run(ctx, cmd, out)
 
 	if _, hasExited := errors.AsType[exitError](err); hasExited {
 		if cause := s.builder.explain(ctx, spec); cause != "" {
-			return fmt.Errorf("%w: %s", err, cause)
+			return "", fmt.Errorf("%w: %s", err, cause)
 		}
 	}
 
-	return err
+	if err != nil {
+		return "", err
+	}
+
+	text, _ := os.ReadFile(idFile) // an unknown ID matches no image
+
+	return strings.TrimSpace(string(text)), nil
 }
 
 // Deliver sends a built image to the jail agent.
@@ -188,5 +208,5 @@ func (s *Session) Push(ctx context.Context, tag string) error { return s.builder
 
 // Close removes unused builds from the builder's store, even if ctx is done, and lets the next session begin.
 func (s *Session) Close(ctx context.Context) error {
-	return errors.Join(s.builder.tidy(context.WithoutCancel(ctx), s.hasFailed), s.lock.Close())
+	return errors.Join(s.builder.tidy(context.WithoutCancel(ctx), s.hasFailed.Load()), s.lock.Close())
 }

@@ -53,6 +53,29 @@ func TestCheckConfined(t *testing.T) {
 	}
 }
 
+func TestSpec_MayAffect(t *testing.T) {
+	base := &Spec{Tags: []string{"registry.example.com:5000/shop-base:1"}, Text: "FROM debian"}
+
+	for _, tt := range []struct {
+		spec Spec
+		want bool
+	}{
+		{Spec{Text: "# not shop-base\nFROM --platform=$BUILDPLATFORM node:${VERSION}\nRUN echo $HOME"}, false},
+		{Spec{Text: "FROM registry.example.com:5000/shop-base:1"}, true},
+		{Spec{Text: "FROM a\nCOPY --from=shop-base / /"}, true},
+		{Spec{Text: "FROM base", Bases: map[string]string{"base": base.Tags[0]}}, true},
+		{Spec{Text: "FROM a", Args: map[string]string{"IMAGE": base.Tags[0]}}, true},
+		{Spec{Text: "FROM ${PROJECT}-base"}, true},
+		{Spec{Text: "FROM --platform=linux registry.example.com:5000/shop-$PART"}, true},
+		{Spec{Text: "FROM a", Tags: base.Tags}, true},
+		{Spec{Context: "https://example.com/a.git"}, true},
+	} {
+		if got := tt.spec.MayAffect(base); got != tt.want || base.MayAffect(&tt.spec) != got {
+			t.Errorf("%+v: got %t", tt.spec, got)
+		}
+	}
+}
+
 func TestSpec_keepsSecretsOutOfTheCommandLine(t *testing.T) {
 	args := map[string]string{"NPM_TOKEN": "hunter2", "VERSION": "1", "LD_PRELOAD": "/a.so", "GCONV_PATH": "/a"}
 

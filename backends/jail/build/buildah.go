@@ -158,5 +158,5 @@ func (b *buildah) push(ctx context.Context, tag string) error {
 		return err
 	}
 
-	return b.run(ctx, b.command("push", "--", tag, "docker://"+target.Name()))
+	return b.run(ctx, b.command("push", "--", tag, "docker://"+target.Name()), b.Out)
 }

@@ -86,7 +86,7 @@ func (d *docker) deliver(ctx context.Context, tag, address string) error {
 }
 
 func (d *docker) push(ctx context.Context, tag string) error {
-	return d.run(ctx, command.Cmd{Argv: []string{"docker", "push", "--", tag}})
+	return d.run(ctx, command.Cmd{Argv: []string{"docker", "push", "--", tag}}, d.Out)
 }
 
 func (d *docker) tidy(ctx context.Context, _ bool) (err error) {

@@ -3,6 +3,7 @@ package build
 import (
 	"errors"
 	"fmt"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +18,9 @@ var (
 	linkedCopy   = regexp.MustCompile(`(?im)^\s*(COPY|ADD)(\s+--\S+)*\s+--link\b`)
 	hereDocument = regexp.MustCompile(`(?im)^\s*(RUN|COPY|ADD)\s.*<<-?["']?\w`)
 
+	// variableImage matches an image that has a variable in its name, and not only in its tag.
+	variableImage = regexp.MustCompile(`(?i)(\bFROM(\s+--\S+)*\s+|from=)(\$|[^-\s][^\s:]*\$|[^-\s]\S*/[^\s:]*\$)`)
+
 	frontend     = regexp.MustCompile(`(?im)(?:^\W*syntax\s*=|"syntax"\s*:)[\s"]*([^\s"]*)`)
 	usualSyntax  = regexp.MustCompile(`^(docker\.io/)?docker/dockerfile([:@]|$)`)
 	runWithFlags = regexp.MustCompile(`(?i)\bRUN((\s+--\S+)+)`)
@@ -26,6 +30,26 @@ var (
 // instructions returns the Dockerfile without comments, and with each instruction on one line.
 func (s *Spec) instructions() string {
 	return continuation.ReplaceAllString(comment.ReplaceAllString(strings.TrimPrefix(s.Text, "\ufeff"), ""), "")
+}
+
+// MayAffect reports whether the order of two builds may matter, because one may use or replace the image of the other.
+func (s *Spec) MayAffect(other *Spec) bool {
+	isShared := func(tag string) bool { return slices.Contains(other.Tags, tag) }
+
+	return s.mayUse(other) || other.mayUse(s) || slices.ContainsFunc(s.Tags, isShared)
+}
+
+func (s *Spec) mayUse(other *Spec) bool {
+	if s.Text == "" || variableImage.MatchString(s.instructions()) {
+		return true
+	}
+
+	inputs := fmt.Sprint(s.instructions(), s.Args, s.Contexts, s.Bases, s.CacheFrom)
+
+	return slices.ContainsFunc(other.Tags, func(tag string) bool {
+		name, _, _ := strings.Cut(path.Base(tag), ":")
+		return strings.Contains(inputs, name)
+	})
 }
 
 // CheckConfined returns an error if the build could use the host's network or an SSH agent, or could name a file that

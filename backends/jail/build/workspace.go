@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"time"
@@ -36,11 +37,15 @@ type workspace struct {
 
 func (w *workspace) say(text string) { _, _ = fmt.Fprintln(w.Out, text) }
 
-// write replaces a private file in the session's directory, and returns its path.
+// write replaces a private file in the session's directory, and returns its path. A running build may be reading it.
 func (w *workspace) write(name string, content []byte) (string, error) {
 	path := w.Dir + "/" + name
 
-	return path, os.WriteFile(path, content, 0o600)
+	if err := os.WriteFile(path+".new", content, 0o600); err != nil {
+		return "", err
+	}
+
+	return path, os.Rename(path+".new", path)
 }
 
 // ask runs a short command with the user's environment, and returns its output.
@@ -61,7 +66,7 @@ func (e exitError) Error() string {
 }
 
 // run runs a long command with the user's environment, and shows its output.
-func (w *workspace) run(ctx context.Context, cmd command.Cmd) error {
+func (w *workspace) run(ctx context.Context, cmd command.Cmd, out io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -76,7 +81,7 @@ func (w *workspace) run(ctx context.Context, cmd command.Cmd) error {
 		}
 	}
 
-	out := report.Synchronized(w.Out)
+	out = report.Synchronized(out)
 	cmd.Env = append(os.Environ(), cmd.Env...)
 
 	status, err := w.runner.Attach(ctx, cmd, command.Streams{In: bytes.NewReader(cmd.Stdin), Out: out, Err: out, Grace: stopGrace})

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -100,7 +99,7 @@ func (s *logsSettings) copyAll(
 			"select fewer jails, or leave out --follow", maxFollowed))
 	}
 
-	lines := &linePrinter{out: escapedOnTerminal(to)}
+	lines := &report.LinePrinter{Out: escapedOnTerminal(to)}
 	errs := make([]error, len(jails))
 
 	var copying sync.WaitGroup
@@ -109,7 +108,7 @@ func (s *logsSettings) copyAll(
 			in, out := io.Pipe()
 			go func() { _ = out.CloseWithError(s.copy(ctx, out, jail.Name)) }()
 
-			if err := lines.print(prefix(jail.Name), in); err != nil {
+			if err := lines.Print(prefix(jail.Name), in); err != nil {
 				errs[i] = fmt.Errorf("%s: %w", jail.Name, err)
 			}
 
@@ -124,34 +123,4 @@ func (s *logsSettings) copyAll(
 	copying.Wait()
 
 	return errors.Join(errs...)
-}
-
-// A linePrinter writes lines from several concurrent readers to one output, without mixing parts of lines.
-type linePrinter struct {
-	mu  sync.Mutex
-	out io.Writer
-}
-
-// print copies the lines of in to the output, each with the prefix. It returns only read errors. A line that is too
-// long to keep in memory is split.
-func (p *linePrinter) print(prefix string, in io.Reader) error {
-	lines := bufio.NewReaderSize(in, 64<<10)
-
-	for {
-		line, _, err := lines.ReadLine()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-
-		p.mu.Lock()
-		_, err = fmt.Fprintf(p.out, "%s%s\n", prefix, line)
-		p.mu.Unlock()
-
-		if err != nil {
-			return nil // the main program reports a failed write
-		}
-	}
 }

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/google/go-containerregistry/pkg/name"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/build"
@@ -140,6 +142,8 @@ func (j buildJob) run(ctx context.Context) (tidied func(), err error) {
 		return tidying.Wait, nil
 	}
 
+	j.out = report.Synchronized(j.out)
+
 	session, err := build.Open(ctx, build.Options{
 		Builder: j.Builder,
 		Timeout: j.BuildTimeout,
@@ -152,7 +156,7 @@ func (j buildJob) run(ctx context.Context) (tidied func(), err error) {
 
 	var tidyErr error
 
-	err = j.buildAll(ctx, session)
+	err = j.buildAndHandOver(ctx, session)
 	tidying.Go(func() { tidyErr = session.Close(ctx) })
 
 	return func() {
@@ -164,20 +168,10 @@ func (j buildJob) run(ctx context.Context) (tidied func(), err error) {
 	}, err
 }
 
-func (j buildJob) buildAll(ctx context.Context, session *build.Session) error {
-	for _, b := range j.builds {
-		_, _ = fmt.Fprintf(j.out, "Building %s\n", b.Service)
-
-		if b.Network == "host" {
-			_, _ = fmt.Fprintln(j.out, "The build uses the host's network, and can reach the services on loopback")
-		}
-
-		// No registry has the image of an earlier build.
-		b.Pull = b.Pull && len(b.Bases) == 0
-
-		if err := session.Build(ctx, &b.Spec); err != nil {
-			return fmt.Errorf("cannot build %s: %w", b.Service, err)
-		}
+func (j buildJob) buildAndHandOver(ctx context.Context, session *build.Session) error {
+	ids, err := j.buildAll(ctx, session)
+	if err != nil {
+		return err
 	}
 
 	before, err := j.images(ctx)
@@ -185,10 +179,14 @@ func (j buildJob) buildAll(ctx context.Context, session *build.Session) error {
 		return err
 	}
 
-	for _, b := range j.builds {
-		for i := range b.Tags {
-			if err := j.handOver(ctx, session, b, i); err != nil {
-				return fmt.Errorf("cannot hand over the image %s: %w", b.Images[i], err)
+	for i, b := range j.builds {
+		for tag, image := range b.Images {
+			// A delivery also keeps an unused image from being pruned, so only one that a jail uses is skipped.
+			present := before.find(image)
+			isInUse := ids[i] != "" && present.Digest == ids[i] && len(present.Jails) > 0
+
+			if err := j.handOver(ctx, session, b, tag, isInUse); err != nil {
+				return fmt.Errorf("cannot hand over the image %s: %w", image, err)
 			}
 		}
 	}
@@ -203,8 +201,74 @@ func (j buildJob) buildAll(ctx context.Context, session *build.Session) error {
 	return err
 }
 
-// handOver sends one tag of a build to where it is needed.
-func (j buildJob) handOver(ctx context.Context, session *build.Session, b compose.Build, tag int) error {
+// buildAll returns the builder's ID of each image. It runs one build for each CPU, and no more, because the application
+// on the same host needs its memory. The first failure stops all builds.
+func (j buildJob) buildAll(ctx context.Context, session *build.Session) (ids []string, _ error) {
+	ids = make([]string, len(j.builds))
+	built := make([]chan struct{}, len(j.builds))
+	lines := &report.LinePrinter{Out: j.out}
+
+	running, ctx := errgroup.WithContext(ctx)
+	running.SetLimit(runtime.GOMAXPROCS(0))
+
+	for i, b := range j.builds {
+		built[i] = make(chan struct{})
+
+		running.Go(func() (err error) {
+			for earlier := range i {
+				if j.builds[earlier].MayAffect(&b.Spec) {
+					select {
+					case <-built[earlier]:
+					case <-ctx.Done():
+					}
+				}
+			}
+
+			ids[i], err = buildOne(ctx, session, b, lines)
+			if err != nil {
+				return fmt.Errorf("cannot build %s: %w", b.Service, err)
+			}
+
+			close(built[i])
+
+			return nil
+		})
+	}
+
+	return ids, running.Wait()
+}
+
+func buildOne(ctx context.Context, session *build.Session, b compose.Build, lines *report.LinePrinter) (id string, _ error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
+
+	in, out := io.Pipe()
+
+	var printing sync.WaitGroup
+
+	defer printing.Wait()
+	defer out.Close() //nolint:errcheck // cannot fail
+
+	printing.Go(func() {
+		_ = lines.Print(LogPrefix(b.Service), in) // reading cannot fail
+		_, _ = io.Copy(io.Discard, in)            // a closed output must not stop the build
+	})
+
+	_, _ = fmt.Fprintf(out, "Building %s\n", b.Images[0])
+
+	if b.Network == "host" {
+		_, _ = fmt.Fprintln(out, "The build uses the host's network, and can reach the services on loopback")
+	}
+
+	// No registry has the image of an earlier build.
+	b.Pull = b.Pull && len(b.Bases) == 0
+
+	return session.Build(ctx, &b.Spec, out)
+}
+
+// handOver sends one tag of a build to where it is needed. isInUse says that a jail on the host uses that very image.
+func (j buildJob) handOver(ctx context.Context, session *build.Session, b compose.Build, tag int, isInUse bool) error {
 	hasRegistry := tag > 0 || !compose.IsOnlyBuilt(j.File, j.File.AllServices()[b.Service])
 
 	if j.pushes && hasRegistry {
@@ -213,7 +277,7 @@ func (j buildJob) handOver(ctx context.Context, session *build.Session, b compos
 		}
 	}
 
-	if j.IsCluster() {
+	if j.IsCluster() || isInUse {
 		return nil
 	}
 
