@@ -233,11 +233,16 @@ func (h Host) checkInUse(ctx context.Context, unit string) error {
 		}
 
 		s, err := rcd.Client{Run: h.Run}.State(ctx, unit)
-		if err == nil && !s.Active() {
+		if err != nil || s.Active() {
+			return err
+		}
+
+		_, err = h.Run.Run(ctx, command.Cmd{Argv: []string{"service", rcd.Name(unit), "enabled"}, Query: true})
+		if err != nil {
 			return errUnused
 		}
 
-		return err
+		return nil
 	}
 
 	if unit == "" {

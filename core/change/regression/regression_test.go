@@ -129,6 +129,27 @@ func TestHost_testsNginxUnderRC(t *testing.T) {
 	}
 }
 
+func TestHost_testsAStoppedNginxUnderRCIfItIsEnabled(t *testing.T) {
+	for enabled, wantTest := range map[error]bool{nil: true, &command.ExitError{Code: 1}: false} {
+		run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+			switch strings.Join(c.Argv, " ") {
+			case "service nginx onestatus":
+				return []byte("nginx is not running.\n"), &command.ExitError{Code: 1}
+			case "service nginx enabled":
+				return nil, enabled
+			default:
+				return nil, &command.ExitError{Code: 1}
+			}
+		})
+
+		check, _ := Host{Run: run, UsesRC: true}.ForUnit("nginx")
+
+		if err := check.Run(t.Context()); errors.Is(err, ErrNoVerdict) == wantTest || err == nil {
+			t.Errorf("if service nginx enabled returns %v, the check returns %v", enabled, err)
+		}
+	}
+}
+
 func TestHost_repeatsAFailedTestOnce(t *testing.T) {
 	results := []error{&command.ExitError{Code: 1}, nil}
 	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
