@@ -12,7 +12,8 @@
 // and a local resolver. To check that Keel can share a pool with an operator's own backups, some tests add a job that
 // takes recursive snapshots, and runs zfs hold and zfs send on them. The suite builds Keel's package, and installs it
 // with the commands of the guide. It runs the driver's contract tests on the first host, and tests jails and
-// NodeConfigs from outside. It installs restic with pkg if the host lacks it, and nginx unless the archive contains it.
+// NodeConfigs from outside. It installs restic and nginx with pkg if the host lacks them, and nginx into the image of an
+// Ingress unless the archive contains it.
 //
 // Under emulation, with a core for each host, the suite takes several hours. Use RUN to divide the tests among several
 // hosts. On a host without access to the internet, disable FreeBSD's own package repositories, because the test of
