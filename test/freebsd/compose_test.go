@@ -114,6 +114,19 @@ func TestCompose(t *testing.T) {
 	})
 }
 
+func TestCompose_refusesABuild(t *testing.T) {
+	h := hosts(t, 1)[0]
+
+	h.afterwards("rm -r built")
+	h.run("mkdir built; cd built; echo 'FROM scratch' >Dockerfile; echo 'services: {web: {build: .}}' >compose.yaml")
+
+	for _, command := range []string{"build", "up -d", "up -d --build"} {
+		h.fails("cd built; keel compose "+command, "only Linux can build images: build and push the image elsewhere")
+	}
+
+	h.run("! keel get jails built-web")
+}
+
 func TestHistories_ofAnApplication(t *testing.T) {
 	tellStories(t, func(base *story) {
 		s := newShop(base)

@@ -325,3 +325,11 @@ func TestNodeConfig_packages(t *testing.T) {
 	h.converge("type: package, params: {names: tool library, ensure: absent}")
 	h.run("test ! -e /usr/local/share/tool")
 }
+
+func TestUpgrade_isRefused(t *testing.T) {
+	h := hosts(t, 1)[0]
+
+	for _, flags := range []string{"", "--all-updates", "--dry-run"} {
+		h.fails("keel upgrade "+flags, "only apt can install pending updates")
+	}
+}
