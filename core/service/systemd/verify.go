@@ -83,7 +83,7 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 
 	invocation := &Invocation{Unit: unit, state: s, stable: stable}
 	if s.Active() {
-		invocation.since = time.Now()
+		invocation.since = time.Now() //nolint:forbidigo // it times real waits, like a timer
 	}
 
 	return invocation
@@ -92,7 +92,7 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 // Await blocks until all units have stayed active for Verifier.Window. It returns a *UnitError as soon as one fails,
 // exits, is restarted automatically or has a State.Defect.
 func (v Verifier) Await(ctx context.Context, manager Manager, units ...*Invocation) error {
-	deadline := time.Now().Add(startTimeout + v.Window)
+	timeout := time.After(startTimeout + v.Window)
 	units = slices.DeleteFunc(slices.Clone(units), func(i *Invocation) bool { return i.stable })
 	for {
 		var waiting []string
@@ -112,8 +112,11 @@ func (v Verifier) Await(ctx context.Context, manager Manager, units ...*Invocati
 		if waiting == nil {
 			return nil
 		}
-		if !time.Now().Before(deadline) {
+
+		select {
+		case <-timeout:
 			return fmt.Errorf("%s: %w", strings.Join(waiting, "; "), context.DeadlineExceeded)
+		default:
 		}
 
 		for ; pause > 0; pause -= pollInterval {
