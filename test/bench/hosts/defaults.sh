@@ -9,11 +9,15 @@ prepare)
 	useradd -m -s /bin/bash -G sudo -p '*' admin
 	echo '%sudo ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/admins
 	runuser -u admin -- sh -ec 'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/key; cp ~/.ssh/key.pub ~/.ssh/authorized_keys'
-	ip link add eth0 arp off up type veth peer client
-	ip link set client up
+	ip netns add client
+	ip link add eth0 up type veth peer eth0 netns client
 	ip address add 192.0.2.1/24 dev eth0
+	ip -n client address add 192.0.2.7/24 dev eth0
+	ip -n client link set eth0 up
 	systemctl enable --now ssh nftables
-	loginctl enable-linger admin # a caller is logged in, so a further login starts no service manager
+
+	# All commands share one login, so that its own cost is not measured.
+	ip netns exec client ssh -f -N -M -S /run/login -i ~admin/.ssh/key -o StrictHostKeyChecking=no admin@192.0.2.1 >/dev/null 2>&1
 	exit
 	;;
 nothing) spec="type: file, params: {path: /etc/ssh/sshd_config.d/b.conf, content: '# same'}, reload: [ssh]" ;;
@@ -24,4 +28,4 @@ script) spec="type: command, params: {command: touch /run/$$, creates: /run/$$}"
 esac
 
 echo "{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: $kind}, spec: {$spec}}" >/run/change.yaml
-exec env LOGNAME=admin SSH_CONNECTION='192.0.2.7 50000 192.0.2.1 22' "$2" apply -f /run/change.yaml
+exec ssh -S /run/login 192.0.2.1 sudo "$2" apply -f /run/change.yaml

@@ -20,7 +20,7 @@ cat "$1/etc/apt/sources.list" >>"$0/etc/apt/sources.list"
 chroot "$0" sh -ec 'apt-get -q update; apt-get -q -y install --no-install-recommends acct time; systemctl disable acct'`
 
 // BenchmarkDefaults measures what the tests before and after a good change cost. The peer is the newest released
-// commit, which has only the lockout guard. Each command has the environment of an SSH login from another machine.
+// commit, which has only the lockout guard. Each command runs with sudo in an SSH login from another network.
 //
 // The aim is at most 0.25 s more CPU time for a change, and none for a pass that has nothing to do.
 func BenchmarkDefaults(b *testing.B) {
