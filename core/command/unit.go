@@ -60,12 +60,18 @@ type transient func(context.Context, Cmd) ([]byte, error)
 // from the journal, and with Cmd.Verbose also the start of the output.
 func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 	unit := unitName(c.Unit)
-	if err := t.checkIdle(ctx, c, unit); err != nil {
-		return nil, err
+	mark := strings.TrimSuffix(unit, ".service") + "-" + rand.Text()[:8]
+	start := Cmd{Argv: unitArgv(c, unit, mark), Finish: true, Timeout: timeout(c) + unitMargin}
+
+	_, err := t(ctx, start)
+	if isNameTaken(err) {
+		if err := t.checkIdle(ctx, c, unit); err != nil {
+			return nil, err
+		}
+
+		_, err = t(ctx, start)
 	}
 
-	mark := strings.TrimSuffix(unit, ".service") + "-" + rand.Text()[:8]
-	_, err := t(ctx, Cmd{Argv: unitArgv(c, unit, mark), Finish: true, Timeout: timeout(c) + unitMargin})
 	exit := new(ExitError)
 
 	switch {
@@ -154,6 +160,15 @@ func unitResult(stderr string) string {
 	}
 
 	return ""
+}
+
+// isNameTaken reports whether systemd-run has started nothing, because a unit of that name exists. The wording depends
+// on the version of systemd.
+func isNameTaken(err error) bool {
+	exit, hasExited := errors.AsType[*ExitError](err)
+
+	return hasExited && unitResult(exit.Stderr) == "" &&
+		(strings.Contains(exit.Stderr, "already exists") || strings.Contains(exit.Stderr, "was already loaded"))
 }
 
 // checkIdle returns a *RunningError if a unit with that name is running. A failed unit still occupies its name for a

@@ -26,6 +26,7 @@ const (
 		"Main processes terminated with: code=killed/status=KILL\nService runtime: 2ms\n"
 	notFound = "Failed to find executable apt-get: No such file or directory\n"
 	loaded   = "Failed to start transient service unit: Unit keel-apt.service was already loaded or has a fragment file.\n"
+	exists   = "Failed to start transient service unit: Unit keel-apt.service already exists.\n" // in older versions
 )
 
 // fakeSystemd is a machine whose systemd-run, systemctl and journalctl print files from its
@@ -81,11 +82,10 @@ func TestExec_unit(t *testing.T) {
 		{"overdue", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranOut, "systemd-run.code": "1"}, context.DeadlineExceeded, 0, "", "run apt-get install a$b: timed out after 30m0s"},
 		{"no such command", map[string]string{"systemctl.out": inactive, "systemd-run.err": notFound, "systemd-run.code": "1"}, fs.ErrNotExist, 0, "", "Failed to find executable apt-get"},
 		{"not started", map[string]string{"systemctl.out": inactive, "systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "the command was not started: Failed to start transient service unit"},
-		{"one that runs", map[string]string{"systemctl.out": "ActiveState=active\n"}, nil, 0, "", "run apt-get install a$b: unit keel-apt.service is still running: retry after it exits"},
-		{"one that ends", map[string]string{"systemctl.out": "ActiveState=deactivating\n"}, nil, 0, "", "unit keel-apt.service is still running"},
-		{"after one that failed", map[string]string{"systemctl.out": "ActiveState=failed\n", "systemd-run.err": ranWell}, nil, 0, "", ""},
-		{"not known whether one runs", map[string]string{"systemctl.code": "1"}, nil, 0, "", "as unit keel-apt.service: run systemctl show -p ActiveState -- keel-apt.service: exit status 1"},
-		{"an empty response", map[string]string{}, nil, 0, "", "systemctl output lacks ActiveState"},
+		{"one that runs", map[string]string{"systemctl.out": "ActiveState=active\n", "systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "run apt-get install a$b: unit keel-apt.service is still running: retry after it exits"},
+		{"one that ends", map[string]string{"systemctl.out": "ActiveState=deactivating\n", "systemd-run.err": exists, "systemd-run.code": "1"}, nil, 0, "", "unit keel-apt.service is still running"},
+		{"not known whether one runs", map[string]string{"systemctl.code": "1", "systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "as unit keel-apt.service: run systemctl show -p ActiveState -- keel-apt.service: exit status 1"},
+		{"an empty response", map[string]string{"systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "systemctl output lacks ActiveState"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -120,7 +120,6 @@ func TestExec_unitCommandLine(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{
-		"systemctl show -p ActiveState -- keel-apt.service",
 		"systemd-run --wait --collect --unit=keel-apt.service --property=RuntimeMaxSec=2 --property=TimeoutStopSec=30 --property=SyslogIdentifier=MARK " +
 			"--setenv=PATH=" + systemPath + " --setenv=HOME=/ --setenv=LANG=C --setenv=LC_ALL=C --setenv=DEBIAN_FRONTEND=noninteractive " +
 			"-- apt-get install a$$b",
@@ -137,13 +136,46 @@ func TestExec_unitCommandLine(t *testing.T) {
 
 func TestExec_unitThatRunsIsFound(t *testing.T) {
 	t.Parallel()
-	run, ran := fakeSystemd(t, map[string]string{"systemctl.out": "ActiveState=active\n"})
+	run, ran := fakeSystemd(t, map[string]string{"systemctl.out": "ActiveState=active\n", "systemd-run.err": loaded, "systemd-run.code": "1"})
 	_, err := run.run(t.Context(), Cmd{Argv: []string{"apt-get"}, Finish: true, Unit: "keel-apt"})
 	if running := (*RunningError)(nil); !errors.As(err, &running) || running.Unit != "keel-apt.service" {
 		t.Errorf("got %v, want a *RunningError", err)
 	}
-	if queried := ran(); len(queried) != 1 {
-		t.Errorf("it ran %q, want one question and nothing started", queried)
+	if queried := ran(); len(queried) != 2 {
+		t.Errorf("it ran %q, want one attempt and one question", queried)
+	}
+}
+
+func TestExec_unitIsRepeatedOnlyIfItHasNotStarted(t *testing.T) {
+	const reset = "systemd-run show reset-failed systemd-run"
+
+	for stderr, want := range map[string]string{
+		loaded:                        reset,
+		exists:                        reset,
+		ranBadly + "already exists\n": "systemd-run",
+		"Connection reset by peer\n":  "systemd-run",
+	} {
+		var ran []string
+
+		run := transient(func(_ context.Context, c Cmd) ([]byte, error) {
+			switch c.Argv[0] {
+			case "systemctl":
+				ran = append(ran, c.Argv[1])
+			case "systemd-run":
+				ran = append(ran, c.Argv[0])
+			}
+
+			if len(ran) == 1 {
+				return nil, &ExitError{Code: 1, Stderr: stderr}
+			}
+
+			return []byte("ActiveState=failed\n"), nil
+		})
+
+		_, err := run.run(t.Context(), Cmd{Argv: []string{"apt-get"}, Finish: true, Unit: "keel-apt"})
+		if got := strings.Join(ran, " "); got != want || (err == nil) != (want == reset) {
+			t.Errorf("%q: ran %s, and got %v", stderr, got, err)
+		}
 	}
 }
 
