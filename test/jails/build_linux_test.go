@@ -277,6 +277,13 @@ func testSeveralBuilds(_ buildHost, p project) {
 	p.prints(p.prelude+"GOMAXPROCS=3 keel compose up --wait 2>&1", `(?m)^b \| .*independent`)
 	p.compose("exec c cat /copy", "^one$")
 
+	p.Log("only the changed image is delivered")
+	declare("sleep 3; echo one >/base", "echo changed")
+	p.sh(p.prelude + `mkdir -p /root/spy; for program in $(command -v docker; command -v buildah || true); do
+		printf '#!/bin/sh\necho "$*" >>/root/spy/calls; exec %s "$@"' $program | install /dev/stdin /root/spy/${program##*/}
+	done; PATH=/root/spy:$PATH keel compose up --wait --build`)
+	p.prints("grep -c 'push --quiet' /root/spy/calls", "^1$")
+
 	p.Log("a failure stops the slow build, and changes no image")
 	declare("sleep 600; echo two >/base", "sleep 1; false")
 	p.fails(p.prelude+"GOMAXPROCS=3 timeout 120 keel compose up --wait --build", "cannot build b: ")
