@@ -292,7 +292,8 @@ func (s stockServer) breakAndRepair(firewall foreignFirewall) {
 	s.prints(s.asAdmin("keel apply -f /root/firewall.yaml"), "Warning: after this change: .*firewall blocks .*"+firewall.remedy)
 	s.internet.eventually("! " + readNote)
 
-	s.eventually("keel status | grep 'firewall blocks' >advice")
+	// firewalld blocks port 80 from its start until its reload, and the warning about that lasts until the next probe.
+	s.eventually("keel status >status || true; ! grep 'open to everyone' status && grep 'firewall blocks' status >advice")
 	s.fails(s.asAdmin("keel jail-agent preflight"), "missing firewall: .*"+firewall.remedy)
 
 	advice := s.sh("cat advice")
