@@ -53,8 +53,8 @@ func TestSite(t *testing.T) {
 		t.Error("the site has no diagrams")
 	}
 
-	b.Open(t, server.URL+"/?q=watchdog")
-	b.Await(t, ".md-search-result", "matching documents.*The watchdog")
+	b.Open(t, server.URL+"/?q=lockouts")
+	b.Await(t, ".md-search-result", "matching documents.*Checks, history and undo")
 	b.ExpectNoLeaks(t)
 }
 
