@@ -332,9 +332,9 @@ type Datasets interface {
 	Used(ctx context.Context) (int64, error)
 	// Path returns the mount point of a dataset on the host. The dataset need not exist.
 	Path(name string) string
-	// Mount makes the content of a clone visible at its Path, which may be necessary after a reboot. The files there
-	// show their original user and group IDs, unless the clone is the root of a jail with a user namespace. Mount
-	// returns ErrNotFound if the dataset does not exist.
+	// Mount makes the content of a clone visible at its Path, which may be necessary after a reboot. Without Layers,
+	// it also mounts an image. The files there show their original user and group IDs, unless the clone is the root of
+	// a jail with a user namespace. Mount returns ErrNotFound if the dataset does not exist.
 	Mount(ctx context.Context, name string) error
 	// Clone creates the dataset target from an image. It returns ErrNotFound if the image does not exist, and ErrExists
 	// if target already exists.

@@ -1,6 +1,9 @@
 package driver
 
-import "context"
+import (
+	"context"
+	"errors"
+)
 
 // MaxLayers is the largest number of layers that [Layers] can stack. Images that Docker builds have at most 127.
 const MaxLayers = 160
@@ -27,10 +30,15 @@ type Layers interface {
 // ReadImage calls the given function with a directory that shows the files of an image. The directory is valid only
 // during that call. If the image does not exist, ReadImage either returns ErrNotFound or passes a directory that does
 // not exist.
-func (d *Driver) ReadImage(dataset string, read func(dir string) error) error {
-	if d.Layers == nil {
-		return read(d.Datasets.Path(dataset))
+func (d *Driver) ReadImage(ctx context.Context, dataset string, read func(dir string) error) error {
+	if d.Layers != nil {
+		return d.Layers.View(dataset, read)
 	}
 
-	return d.Layers.View(dataset, read)
+	// A dataset that is not mounted, as after zfs load-key, would look empty.
+	if err := d.Datasets.Mount(ctx, dataset); err != nil && !errors.Is(err, ErrNotFound) {
+		return err
+	}
+
+	return read(d.Datasets.Path(dataset))
 }

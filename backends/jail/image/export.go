@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"time"
 
@@ -15,36 +16,60 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"github.com/tlspu/keel/backends/jail/storage/filework"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/host"
 )
 
-// ExportKey returns a name for what Export writes, without reading the image. The img is nil for a base image.
-func (s *Store) ExportKey(ref string, img *Image) (key string, err error) {
+// ExportKey returns a name for what Export writes, without reading the content of files. The img is nil for a base image.
+func (s *Store) ExportKey(ctx context.Context, ref string, img *Image) (string, error) {
 	if img != nil {
 		return "image-" + img.hex(), nil
 	}
 
-	// A base image has no digest, and its name may have been used for another one.
-	err = s.o.Driver.ReadImage(s.dataset(ref), func(dir string) error {
-		info, err := os.Stat(dir)
+	// A base image has no digest. Its name may have been used for another one, and operators change its files in place.
+	sum := sha256.New()
+	_, _ = io.WriteString(sum, ref)
+
+	err := s.o.Driver.ReadImage(ctx, s.dataset(ref), func(dir string) error { return listChangeTimes(ctx, dir, sum) })
+
+	return fmt.Sprintf("image-%x", sum.Sum(nil)), err
+}
+
+// listChangeTimes writes the name, size and change time of each file in a tree.
+func listChangeTimes(ctx context.Context, dir string, to io.Writer) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // read-only
+
+	return volumefs.WalkLive(root, ".", func(name string, entry fs.DirEntry, err error) error {
+		var info fs.FileInfo
 		if err == nil {
-			key = fmt.Sprintf("image-%x", sha256.Sum256(fmt.Append(nil, ref, host.ChangeTime(info).UnixNano())))
+			info, err = entry.Info()
 		}
 
-		return err
-	})
+		switch {
+		case host.IsMissing(err): // removed meanwhile
+			return nil
+		case err != nil:
+			return err
+		}
 
-	return key, err
+		_, err = fmt.Fprintf(to, "%q %d %d\n", name, info.Size(), host.ChangeTime(info).UnixNano())
+
+		return errors.Join(err, ctx.Err())
+	})
 }
 
 // Export writes an archive from which [Store.Import] makes an image with the same files and defaults. The host does not
 // keep the original layers, so that image has only one, and has another digest. The img is nil for a base image.
 func (s *Store) Export(ctx context.Context, ref string, img *Image, to io.Writer) error {
 	if img == nil {
-		return s.o.Driver.ReadImage(s.dataset(ref), func(dir string) error { return filework.Export(ctx, dir, to) })
+		return s.o.Driver.ReadImage(ctx, s.dataset(ref), func(dir string) error { return filework.Export(ctx, dir, to) })
 	}
 
-	return s.o.Driver.ReadImage(s.dataset(img.ID()), func(dir string) error {
+	return s.o.Driver.ReadImage(ctx, s.dataset(img.ID()), func(dir string) error {
 		return s.writeSaved(img, to, func(layer io.Writer) error { return filework.Export(ctx, dir, layer) })
 	})
 }

@@ -52,6 +52,8 @@ func (d *directories) Path(name string) string {
 	return fmt.Sprint(path)
 }
 
+func (d *directories) Mount(context.Context, string) error { return nil }
+
 func (d *directories) List(context.Context) (map[string]driver.Dataset, error) {
 	list := map[string]driver.Dataset{}
 	for name := range d.paths.Range {

@@ -42,7 +42,7 @@ func (r *registry) servicesOf(application string) (members []*entry) {
 }
 
 // attachments implements volume.Options.Attachments. It returns the bundle, and the images that no registry has.
-func (b bundler) attachments(_ context.Context, jail, repository string) ([]volume.Attachment, error) {
+func (b bundler) attachments(ctx context.Context, jail, repository string) ([]volume.Attachment, error) {
 	current, _ := b.registry.get(jail)
 
 	application := composeApplication(current.record)
@@ -57,7 +57,7 @@ func (b bundler) attachments(_ context.Context, jail, repository string) ([]volu
 
 	all := &bundle.Bundle{Application: application, Directory: project.Directory, Repository: repository, Images: map[string]bundle.Image{}}
 
-	images, err := b.addJails(all)
+	images, err := b.addJails(ctx, all)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (b bundler) attachments(_ context.Context, jail, repository string) ([]volu
 	return append([]volume.Attachment{{Key: key, Write: write}}, images...), err
 }
 
-func (b bundler) addJails(all *bundle.Bundle) (images []volume.Attachment, _ error) {
+func (b bundler) addJails(ctx context.Context, all *bundle.Bundle) (images []volume.Attachment, _ error) {
 	for _, member := range b.registry.servicesOf(all.Application) {
 		rec := member.record
 		all.Jails = append(all.Jails, rec.Spec)
@@ -99,7 +99,7 @@ func (b bundler) addJails(all *bundle.Bundle) (images []volume.Attachment, _ err
 			continue
 		}
 
-		key, err := b.options.Images.ExportKey(rec.Spec.Spec.Image, rec.Image)
+		key, err := b.options.Images.ExportKey(ctx, rec.Spec.Spec.Image, rec.Image)
 		if err != nil {
 			return nil, err
 		}

@@ -179,7 +179,7 @@ func (r *DryRun) checkFirstStart(ctx context.Context, rec record.Record) error {
 	options := r.admission.options
 	latest := cmp.Or(rec.Next, &rec)
 
-	unfit := options.checkImage(*latest)
+	unfit := options.checkImage(ctx, *latest)
 	if unfit == nil || rec.IsOneOff() { // a one-off jail reports the problem through its exit status
 		return nil
 	}

@@ -298,7 +298,7 @@ func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 }
 
 func (t *target) fillFromImage(ctx context.Context, v apijail.Volume, dir string) error {
-	return t.readImage(t.rec, func(image string) error {
+	return t.readImage(ctx, t.rec, func(image string) error {
 		return t.Driver.CopyDirectory(ctx, image, v.MountPath, dir, t.rec.Workload().Command().User)
 	})
 }

@@ -22,7 +22,7 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next record.Record, d
 		return nil
 	}
 
-	if err := o.checkImage(next); err != nil {
+	if err := o.checkImage(ctx, next); err != nil {
 		return jailapi.Invalid.Errorf("jail %s stays as it is, because it could not start from %s: %v",
 			old.Name(), next.Spec.Spec.Image, err)
 	}
@@ -47,14 +47,14 @@ func newVolumes(r record.Record, existing []string) []apijail.Volume {
 	})
 }
 
-func (o *Options) readImage(r record.Record, read func(dir string) error) error {
-	return o.Driver.ReadImage(ImageDataset(o.Pool, r.ImageID()), read)
+func (o *Options) readImage(ctx context.Context, r record.Record, read func(dir string) error) error {
+	return o.Driver.ReadImage(ctx, ImageDataset(o.Pool, r.ImageID()), read)
 }
 
 // checkImage returns an error if a jail's image lacks something that the jail needs to start. It returns nil if the
 // image has not been pulled yet.
-func (o *Options) checkImage(r record.Record) error {
-	return ignore(o.readImage(r, r.Workload().CheckImage), driver.ErrNotFound)
+func (o *Options) checkImage(ctx context.Context, r record.Record) error {
+	return ignore(o.readImage(ctx, r, r.Workload().CheckImage), driver.ErrNotFound)
 }
 
 // checkImageVolumes fails if replacing a jail would lose data. Data is at risk if the jail has written it to a VOLUME
@@ -107,7 +107,7 @@ func (o *Options) findWritten(ctx context.Context, r record.Record, dir string, 
 
 	var file string
 
-	err := o.readImage(r, func(image string) (err error) {
+	err := o.readImage(ctx, r, func(image string) (err error) {
 		file, err = o.Driver.FindChanged(ctx, o.Driver.Datasets.Path(dataset), image, dir, skip)
 		return err
 	})
