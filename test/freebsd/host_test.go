@@ -84,6 +84,7 @@ func (h host) prepare() {
 		h.restart(guide(h.T, "Prepare the host"))
 		h.run(strings.Replace(guide(h.T, "Start the agent"), "keel jail-agent preflight", preflight, 1))
 		h.run(guide(h.T, "Make an image"))
+		h.prints("keel status", "no problems")
 	}
 
 	h.run("cp workload /zroot/keel/base/system/bin")
