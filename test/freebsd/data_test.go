@@ -113,3 +113,18 @@ func TestData_survivesARestoreAnUpdateAndTheLossOfItsVolume(t *testing.T) {
 	h.run("keel apply -f store.yaml --wait")
 	observer.check()
 }
+
+func TestData_importedEmptyVolumeGetsTheFilesOfItsImage(t *testing.T) {
+	h := hosts(t, 1)[0]
+
+	h.afterwards("keel volume rm scripts --yes")
+	h.run("tar -cf - -T /dev/null | keel volume import scripts -")
+
+	h.jail("filled", `image: base/system, command: [/bin/sleep, "10000"], volumes: [{name: scripts, mountPath: /etc/rc.d, size: 64M}]`)
+	h.run("keel apply -f filled.yaml --wait; diff -r /zroot/keel/base/system/etc/rc.d /zroot/keel/volumes/scripts")
+	h.prints("zfs list -Hr -t all -o name zroot/keel | grep scripts", `\Azroot/keel/volumes/scripts\z`)
+
+	t.Log("it is filled only once")
+	h.run("rm /zroot/keel/volumes/scripts/*; keel delete jail filled --wait; keel apply -f filled.yaml --wait")
+	h.prints("jexec keel-filled ls /etc/rc.d", `\A\z`)
+}
