@@ -179,9 +179,9 @@ func (r *DryRun) checkFirstStart(ctx context.Context, rec record.Record) error {
 	options := r.admission.options
 	latest := cmp.Or(rec.Next, &rec)
 
-	unfit := options.checkImage(ctx, *latest)
+	unfit, err := options.checkImage(ctx, *latest)
 	if unfit == nil || rec.IsOneOff() { // a one-off jail reports the problem through its exit status
-		return nil
+		return err
 	}
 
 	listed, err := r.host.list(ctx)

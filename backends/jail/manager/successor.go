@@ -22,9 +22,14 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next record.Record, d
 		return nil
 	}
 
-	if err := o.checkImage(ctx, next); err != nil {
+	unfit, err := o.checkImage(ctx, next)
+	if err != nil {
+		return err
+	}
+
+	if unfit != nil {
 		return jailapi.Invalid.Errorf("jail %s stays as it is, because it could not start from %s: %v",
-			old.Name(), next.Spec.Spec.Image, err)
+			old.Name(), next.Spec.Spec.Image, unfit)
 	}
 
 	return o.checkImageVolumes(ctx, old, next, newVolumes(next, o.existingVolumes(next, datasets)))
@@ -51,10 +56,15 @@ func (o *Options) readImage(ctx context.Context, r record.Record, read func(dir 
 	return o.Driver.ReadImage(ctx, ImageDataset(o.Pool, r.ImageID()), read)
 }
 
-// checkImage returns an error if a jail's image lacks something that the jail needs to start. It returns nil if the
-// image has not been pulled yet.
-func (o *Options) checkImage(ctx context.Context, r record.Record) error {
-	return ignore(o.readImage(ctx, r, r.Workload().CheckImage), driver.ErrNotFound)
+// checkImage returns as unfit what a jail needs to start, and its image lacks. That is nil if the image has not been
+// pulled yet. The second error says that the image could not be read, which is no verdict on it.
+func (o *Options) checkImage(ctx context.Context, r record.Record) (unfit, err error) {
+	err = o.readImage(ctx, r, func(image string) error {
+		unfit = r.Workload().CheckImage(image)
+		return nil
+	})
+
+	return unfit, ignore(err, driver.ErrNotFound)
 }
 
 // checkImageVolumes fails if replacing a jail would lose data. Data is at risk if the jail has written it to a VOLUME

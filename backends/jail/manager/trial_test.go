@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -302,7 +303,7 @@ func (h *trialHost) interrupt(next version, change int, afterwards bool) (reache
 		mu.Lock()
 		defer mu.Unlock()
 
-		onlyReads := strings.HasPrefix(op, "list") || op == "exec" || op == "check dataset" || op == "get free space"
+		onlyReads := strings.HasPrefix(op, "list") || slices.Contains([]string{"exec", "check dataset", "mount dataset", "get free space"}, op)
 		if onlyReads {
 			return memory.Fault{}
 		}
