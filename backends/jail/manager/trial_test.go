@@ -2,6 +2,7 @@ package manager_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -641,5 +642,18 @@ func TestTrial_isNotSkippedForWhatIsUnknown(t *testing.T) {
 
 		h.do(os.WriteFile(h.dir+"/data.version.json", []byte("{"), 0o600))
 		h.says(h.update(goodVersion.jail()), "data.version.json")
+	})
+}
+
+func TestTrial_anUnreadableImageIsNotInvalid(t *testing.T) {
+	runTrial(t, func(h *trialHost) {
+		h.deploy(oldVersion)
+		next := trialCases[0].next.inNewRoot().jail()
+
+		h.machine.Fail("mount dataset", "", driver.ErrBusy)
+
+		if err := h.update(next); !errors.Is(err, driver.ErrBusy) {
+			h.Errorf("got %v, want the error of the mount", err)
+		}
 	})
 }
