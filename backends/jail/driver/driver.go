@@ -127,7 +127,8 @@ type Driver struct {
 	Exposure func(context.Context, []apijail.Port) (string, error)
 	// RelaysIPv6 is true if visitors over IPv6 reach nginx on IPv6 inside its jail. See [PortRelay.Transparent].
 	RelaysIPv6 bool
-	// CopyDirectory fills a new volume with a directory from a root or an image. See filework.Seed.
+	// CopyDirectory fills a new volume with a directory from a mounted root or image, or from the host. See
+	// filework.Seed.
 	CopyDirectory func(ctx context.Context, root, path, to, owner string) error
 	// FindChanged returns the path of a file that a jail has written to its root, or "" if there is none. See
 	// rootfs.FindChanged.

@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
-	"github.com/tlspu/keel/backends/jail/storage/filework"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
@@ -170,16 +169,6 @@ func (d datasets) serial(ctx context.Context, name string) (string, error) {
 	serial := rand.Text()
 
 	return serial, pool(d).change(ctx, "set", serialProperty+"="+serial, name)
-}
-
-// seed fills a new volume with a copy of a directory from a jail's root or an image. It mounts the root or image first,
-// which would otherwise look empty.
-func (d datasets) seed(ctx context.Context, root, dir, to, owner string) error {
-	if err := d.mountDataset(ctx, root); err != nil {
-		return err
-	}
-
-	return filework.Seed(ctx, root, dir, to, owner)
 }
 
 // quotaOf returns the ZFS property setting for a quota in bytes. 0 becomes "none", because ZFS rejects a quota of 0.

@@ -92,7 +92,7 @@ func New(o Options) driver.Driver {
 		DescribeHost:     tunnel{h}.describeHost,
 		Dial:             new(net.Dialer).DialContext,
 		CheckPort:        driver.CheckPort,
-		CopyDirectory:    datasets{h}.seed,
+		CopyDirectory:    filework.Seed,
 		CreateCopy:       staging{h}.createCopy,
 		ImageChanged:     datasets{h}.imageChanged,
 		Serial:           datasets{h}.serial,

@@ -152,7 +152,7 @@ func TestPool_usesNoPathThatIsNotItsDataset(t *testing.T) {
 		p.refused(p.state(), want)
 		p.refused(p.mountVolume(), want)
 		p.refused(p.restore("good", "kept"), want)
-		p.refused(p.CopyDirectory(p.ctx, "/"+webVolume, "/", t.TempDir(), ""), want)
+		p.refused(p.Datasets.Mount(p.ctx, webVolume), want)
 		p.has("damaged")
 	}
 }
@@ -490,4 +490,22 @@ func TestJails_areUnknownWhileTheirRecordsAreCovered(t *testing.T) {
 
 	_, err = New(o).Jails.List(p.ctx)
 	p.refused(err, "unmount what covers it")
+}
+
+// The copy of a jail gets a copy of a directory with configuration, which is no dataset.
+func TestCopyDirectory_readsADirectoryOfTheHost(t *testing.T) {
+	from := t.TempDir()
+	to := t.TempDir()
+
+	if err := os.WriteFile(from+"/app.conf", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := New(Options{}).CopyDirectory(t.Context(), from, "/", to, ""); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := os.Stat(to + "/app.conf"); err != nil {
+		t.Error(err)
+	}
 }
