@@ -4,15 +4,15 @@ package freebsd
 
 import "testing"
 
-// notesFile has an image that no registry has, and takes a value from .env.
+// notesFile has an image that no registry has, takes a value from .env, and is unhealthy without its directory conf.
 const notesFile = `name: notes
 services:
   web:
     image: example.com/shop:1
     entrypoint: [/bin/workload, rows, $TEXT]
     ports: ["8080:80"]
-    volumes: [data:/data]
-    healthcheck: {test: [CMD, /bin/workload, get, "http://127.0.0.1"], interval: 5s, timeout: 30s}
+    volumes: [data:/data, ./conf:/etc/notes]
+    healthcheck: {test: read url </etc/notes/url && /bin/workload get $$url, interval: 5s, timeout: 30s}
     restart: always
 volumes:
   data:
@@ -35,7 +35,7 @@ func (h host) startNotes() (get string) {
 	h.Cleanup(h.loseNotes)
 
 	h.run("VERSION=7\n" + importImage)
-	h.run("mkdir -p /srv/notes; echo TEXT=first >/srv/notes/.env; chmod 600 /srv/notes/.env")
+	h.run("mkdir -p /srv/notes/conf; cd /srv/notes; echo http://127.0.0.1 >conf/url; echo TEXT=first >.env; chmod 600 .env")
 	h.write("/srv/notes/compose.yaml", []byte(notesFile))
 	h.run(inNotes + "up --wait")
 	h.run(get + "/row/1")
@@ -54,7 +54,7 @@ func (h host) loseNotes() {
 func TestRecover_afterADrill(t *testing.T) {
 	h := hosts(t, 1)[0]
 
-	const project = "cd /srv/notes; stat -f '%N %Lp' . .env *; cat .env *"
+	const project = "cd /srv/notes; stat -f '%N %Lp' . .env * conf/*; cat .env *.yaml conf/*"
 
 	get := h.startNotes()
 
