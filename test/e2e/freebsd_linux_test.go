@@ -18,11 +18,7 @@ func TestFreeBSD_services(t *testing.T) {
 	bin := keel(t)
 	dependOn(t, "../../deploy/freebsd")
 	dependOn(t, "testdata/freebsd")
-	services, err := filepath.Abs("../../deploy/freebsd/rc.d")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), "sh", "testdata/freebsd/services.sh", "testdata/freebsd", services, filepath.Join(bin, "keel"))
+	cmd := exec.CommandContext(t.Context(), "sh", "testdata/freebsd/services.sh", "testdata/freebsd", "../../deploy/freebsd/rc.d", filepath.Join(bin, "keel"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	const want = `$ service keel_jail_agent start

@@ -2,10 +2,13 @@
 # Uses the services of deploy/freebsd as an operator does, with stand-ins for rc.subr, daemon
 # and pwait of FreeBSD. The jails are simulated. It is PID 1 of its own namespaces.
 #
-# Usage: services.sh STAND-INS RC.D KEEL
+# Usage: services.sh STAND-INS RC.D KEEL, where the first two are relative paths
 set -eu
 stand_ins=$1
 services=$2
+
+# The mounts may hide the checkout. Relative paths and open files still lead there.
+exec 3<"$3"
 
 mount --make-rprivate /
 mount -t proc none /proc
@@ -15,8 +18,9 @@ mkdir /run/etc /run/sbin /run/bin /var/db
 ln -s /run /var/run
 cp "$stand_ins/rc.subr" /run/etc
 cp "$stand_ins/daemon" "$stand_ins/pwait" /run/sbin
-cp "$3" /run/bin/keel
-chmod 755 /run/sbin/*
+cat <&3 >/run/bin/keel
+exec 3<&-
+chmod 755 /run/sbin/* /run/bin/keel
 : >/run/etc/rc.conf
 mount --bind /run/etc /etc
 mount --bind /run/sbin /usr/sbin
