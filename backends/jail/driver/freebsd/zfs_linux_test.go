@@ -21,6 +21,9 @@ import (
 	"github.com/tlspu/keel/test/support/parts"
 )
 
+// zfsFuse is the copy of that package on a zfsHost, whose mount at /var/lib may hide the cache.
+const zfsFuse = "/run/zfs-fuse"
+
 // A zfsHost runs the driver's zfs commands on a real pool, in a mount namespace of its own.
 // It has no jails.
 type zfsHost struct {
@@ -43,7 +46,7 @@ func (z zfsHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 		if c.Argv[1] == "get" {
 			return z.get(ctx, c)
 		}
-		c.Argv = z.enter(append([]string{parts.Dir("zfs-fuse") + zfsPath}, c.Argv[1:]...)...)
+		c.Argv = z.enter(append([]string{zfsFuse + zfsPath}, c.Argv[1:]...)...)
 	case mountPath:
 		return nil, nil
 	}
@@ -54,7 +57,7 @@ func (z zfsHost) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 func (z zfsHost) get(ctx context.Context, c command.Cmd) ([]byte, error) {
 	older := strings.NewReplacer(" -t filesystem,volume", "", " -t filesystem", "", ",keystatus,encryptionroot", "", ",clones", "")
 	args := strings.Fields(older.Replace(strings.Join(c.Argv, " ")))
-	args[0] = parts.Dir("zfs-fuse") + zfsPath
+	args[0] = zfsFuse + zfsPath
 
 	out, err := z.Exec.Run(ctx, command.Cmd{Argv: z.enter(args...)})
 	if slices.Contains(c.Argv, "-t") {
@@ -89,14 +92,14 @@ func (z zfsHost) options(waitTimeout time.Duration) Options {
 func newPool(t *testing.T) zfsHost {
 	t.Helper()
 	parts.Need(t, "root", "mount", "nsenter", "/dev/fuse", "zfs-fuse")
-	programs := parts.Dir("zfs-fuse") + "/sbin/"
 	cmd := exec.Command("sh", "-ec", `mount --make-rprivate /
 		mount -t tmpfs none /run
+		cp -R "$0/." "$1"
 		mount -t tmpfs none /var/lib
 		mkdir -p /run/lock /tank
 		mount -t tmpfs none /tank
 		truncate -s 128M /run/disk
-		exec "$0"zfs-fuse --no-daemon --no-kstat-mount`, programs)
+		exec "$1"/sbin/zfs-fuse --no-daemon --no-kstat-mount`, parts.Dir("zfs-fuse"), zfsFuse)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	var message bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &message, &message
@@ -117,7 +120,7 @@ func newPool(t *testing.T) zfsHost {
 	defer late.Stop()
 	defer poll.Stop()
 	for {
-		_, err := z.Exec.Run(t.Context(), command.Cmd{Argv: z.enter(programs+"zpool", "create", "-m", "/tank", "tank", "/run/disk")})
+		_, err := z.Exec.Run(t.Context(), command.Cmd{Argv: z.enter(zfsFuse+"/sbin/zpool", "create", "-m", "/tank", "tank", "/run/disk")})
 		if err == nil {
 			return z
 		}
@@ -182,7 +185,7 @@ func TestDatasets_onARealPool(t *testing.T) {
 	}
 	queries("of the pool", m.pool, "")
 	queries("without the dataset", m.dataset, "run "+create)
-	run("sh", "-ec", `"$0"`+strings.TrimPrefix(create, "zfs"), parts.Dir("zfs-fuse")+zfsPath)
+	run("sh", "-ec", `"$0"`+strings.TrimPrefix(create, "zfs"), zfsFuse+zfsPath)
 	queries("of the dataset", m.dataset, "")
 	is("clone of nothing", d.Clone(t.Context(), image, web, 0), driver.ErrNotFound)
 	is("create", d.Create(t.Context(), image, 0, nil), nil)
@@ -232,7 +235,7 @@ func TestDatasets_onARealPool(t *testing.T) {
 	has(map[string]driver.Dataset{image: {}, web + "2": {Origin: image}, data: {Quota: 32 << 20}})
 
 	// A recursive backup must not block a deletion, and a deletion must not take more than its own snapshots.
-	zfs := func(args string) { run(append([]string{parts.Dir("zfs-fuse") + zfsPath}, strings.Fields(args)...)...) }
+	zfs := func(args string) { run(append([]string{zfsFuse + zfsPath}, strings.Fields(args)...)...) }
 	zfs("snapshot -r tank/keel/jails@backup")
 	for _, obstacle := range [][2]string{
 		{"hold keep " + web + "2@backup", "release keep " + web + "2@backup"},
