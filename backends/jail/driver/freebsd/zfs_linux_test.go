@@ -21,7 +21,7 @@ import (
 	"github.com/tlspu/keel/test/support/parts"
 )
 
-// zfsFuse is the copy of that package on a zfsHost, whose mount at /var/lib may hide the cache.
+// zfsFuse is where a zfsHost keeps its copy of zfs-fuse. The mount at /var/lib may hide the original.
 const zfsFuse = "/run/zfs-fuse"
 
 // A zfsHost runs the driver's zfs commands on a real pool, in a mount namespace of its own.

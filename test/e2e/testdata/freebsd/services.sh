@@ -7,7 +7,7 @@ set -eu
 stand_ins=$1
 services=$2
 
-# The mounts may hide the checkout. Relative paths and open files still lead there.
+# The mounts below may hide the checkout, but do not affect relative paths and open files.
 exec 3<"$3"
 
 mount --make-rprivate /
