@@ -110,7 +110,9 @@ func (c *Cluster) startRegistry(t testing.TB) {
 		t.Fatal(err)
 	}
 
-	c.Registry = &Registry{images: registry.New(registry.Logger(log.New(io.Discard, "", 0)))}
+	// In memory, the images of every finished test would stay reachable until the whole suite ends.
+	blobs := registry.WithBlobHandler(registry.NewDiskBlobHandler(t.TempDir()))
+	c.Registry = &Registry{images: registry.New(blobs, registry.Logger(log.New(io.Discard, "", 0)))}
 
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: c.Registry}}
 	server.Start()
