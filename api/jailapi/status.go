@@ -2,6 +2,7 @@ package jailapi
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -246,6 +247,21 @@ type Field struct {
 	Skip string `json:"skip,omitempty" yaml:"skip,omitempty"`
 	// Note is set on an observed field that cannot be changed. It explains why the agent does not correct the drift.
 	Note string `json:"note,omitempty" yaml:"note,omitempty"`
+}
+
+// UnmarshalJSON decodes a whole number as an int64. By default it would be a float64, which prints with an exponent.
+func (f *Field) UnmarshalJSON(text []byte) error {
+	type plain Field // without this method
+
+	if err := json.Unmarshal(text, (*plain)(f)); err != nil {
+		return err
+	}
+
+	if number, ok := f.Value.(float64); ok && number == float64(int64(number)) {
+		f.Value = int64(number)
+	}
+
+	return nil
 }
 
 // OOMKilled is the Reason of an Exit after the jail exceeded its memory limit.
