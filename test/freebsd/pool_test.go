@@ -254,7 +254,7 @@ func TestPool_busyVolumeKeepsItsSnapshots(t *testing.T) {
 func TestPool_oldRootHoldsUpNoNewOne(t *testing.T) {
 	h := hosts(t, 1)[0]
 	h.startKeeper("")
-	h.afterwards("rm -f /zroot/keel/base/system/patch")
+	h.afterwards("rm -f /zroot/keel/base/system/patch; pkill -xf 'sleep 3600' || :")
 
 	const recreate = applyKeeper + " --recreate"
 
