@@ -37,6 +37,18 @@ func (f *fixture) echoNode(serving func(own pki.Credentials) pki.Credentials) {
 
 // joinNode returns a function that sends a heartbeat of the node x.
 func (f *fixture) joinNode(serving func(own pki.Credentials) pki.Credentials, handler http.HandlerFunc) func(images ...string) {
+	client, address := f.serveAsNode(serving, handler)
+
+	return func(images ...string) {
+		report := &clusterapi.Report{Images: images, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
+		beat := clusterapi.Heartbeat{Capability: 1, Address: address, Report: report}
+
+		must.Do(client.Call(f.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
+	}
+}
+
+// serveAsNode joins as the node x, with handler as its agent. It returns the node's client and the agent's address.
+func (f *fixture) serveAsNode(serving func(own pki.Credentials) pki.Credentials, handler http.HandlerFunc) (*clusterclient.Client, netip.AddrPort) {
 	agent := httptest.NewUnstartedServer(handler)
 
 	address := netip.MustParseAddrPort(agent.Listener.Addr().String())
@@ -47,12 +59,7 @@ func (f *fixture) joinNode(serving func(own pki.Credentials) pki.Credentials, ha
 	agent.StartTLS()
 	f.Cleanup(agent.Close)
 
-	return func(images ...string) {
-		report := &clusterapi.Report{Images: images, Capacity: clusterapi.Resources{CPU: 1600, Memory: 16 << 30}}
-		beat := clusterapi.Heartbeat{Capability: 1, Address: address, Report: report}
-
-		must.Do(f.client(joined.Credentials).Call(f.Context(), jailapi.PostHeartbeat, "x", beat, new(any)))
-	}
+	return f.client(joined.Credentials), address
 }
 
 func TestApply_waitsUntilAnImportedImageIsReported(t *testing.T) {

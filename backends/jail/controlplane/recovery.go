@@ -135,7 +135,12 @@ func (f forwarder) chooseBackups(r *request, plan *cluster.RecoveryPlan, ids []s
 // recoverVolume restores a lost volume, and the volumes that belong with it, from backups. It changes the cluster's
 // state only after the destination node has all the data.
 func (f forwarder) recoverVolume(r *request, wanted cluster.RecoveryRequest, ids []string) (any, error) {
-	plan, err := planRecovery(r, wanted)
+	var plan cluster.RecoveryPlan
+
+	err := doOnceIsolated(r, func(c *cluster.Cluster) (err error) {
+		plan, err = c.Recoveries().Plan(wanted)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +167,7 @@ func (f forwarder) recoverVolume(r *request, wanted cluster.RecoveryRequest, ids
 		}
 	}
 
-	err = r.do(func(c *cluster.Cluster) (err error) {
+	err = doOnceIsolated(r, func(c *cluster.Cluster) (err error) {
 		result.Jails, err = c.Recoveries().Complete(plan)
 		return err
 	})
@@ -170,21 +175,19 @@ func (f forwarder) recoverVolume(r *request, wanted cluster.RecoveryRequest, ids
 	return result, err
 }
 
-// planRecovery plans the recovery of a volume. If its node was only just declared lost, planRecovery waits for up to
-// isolationTimeout until the other nodes have dropped their routes to that node.
-func planRecovery(r *request, wanted cluster.RecoveryRequest) (plan cluster.RecoveryPlan, err error) {
+// doOnceIsolated runs a step of a recovery. It repeats the step for up to isolationTimeout while some node has not
+// confirmed that it has no route to the lost node. That happens just after the node was declared lost, and again
+// whenever an agent restarts or the cluster's routes change.
+func doOnceIsolated(r *request, step func(*cluster.Cluster) error) (err error) {
 	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: isolationTimeout}
 
 	_ = poll.Until(r.Context(), func() (bool, error) { // after a timeout, err says what is still missing
-		err = r.do(func(c *cluster.Cluster) (err error) {
-			plan, err = c.Recoveries().Plan(wanted)
-			return err
-		})
+		err = r.do(step)
 
 		return !errors.As(err, new(*cluster.NotIsolatedError)), nil
 	})
 
-	return plan, err
+	return err
 }
 
 // askAboutVolume sends a node a request about source.Volume, and decodes the JSON response. The request includes the
