@@ -159,8 +159,8 @@ system)
 
 	if [ -n "$packages" ]; then
 		prebuild
-		# Whole suites boot several hosts each. On fewer cores, their timeouts would measure each other.
-		run_suites "$((cores / 2 + 1))" . $packages
+		# A whole suite boots several hosts, and needs two cores. With less, the suites make each other time out.
+		run_suites "$(((cores + 1) / 2))" . $packages
 	fi
 
 	if printf '%s\n' "$@" | grep -qx upgrade; then
