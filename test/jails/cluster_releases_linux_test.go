@@ -102,7 +102,7 @@ func TestSoakClusterReleases(t *testing.T) {
 	s.compose("up --wait", "")
 
 	// One client keeps its connection, and the other opens one for each request.
-	for _, requests := range []string{"/?[1-50] --rate 20/s", "; sleep 0.05"} {
+	for _, requests := range []string{onOneConnection, "; sleep 0.05"} {
 		s.sh(`systemd-run -q sh -c 'while :; do ` + clusterShopPage + requests + `; done >>/root/pages 2>>/root/failures'`)
 	}
 

@@ -223,10 +223,14 @@ func TestReleases_onOneHost(t *testing.T) {
 	s.eventually("keel exec ingress -- /patched; keel status; " + shopPage)
 }
 
+// onOneConnection makes curl send a series of requests on one connection. It avoids HTTP/2, because Debian's nginx is
+// older than 1.27.1: if such a connection is opened during a reload, it stays with the old worker and its backend.
+const onOneConnection = "/?[1-50] --rate 20/s --http1.1"
+
 // underLoad requires that no request fails during work.
 func (s *shop) underLoad(work func()) {
 	s.Helper()
-	s.sh(`rm -f failures; systemd-run -q -u load sh -c 'while :; do ` + shopPage + `/?[1-50] --rate 20/s >>/root/pages 2>>/root/failures; done'`)
+	s.sh(`rm -f failures; systemd-run -q -u load sh -c 'while :; do ` + shopPage + onOneConnection + ` >>/root/pages 2>>/root/failures; done'`)
 
 	work()
 
