@@ -223,14 +223,18 @@ func TestReleases_onOneHost(t *testing.T) {
 	s.eventually("keel exec ingress -- /patched; keel status; " + shopPage)
 }
 
-// onOneConnection makes curl send a series of requests on one connection. It avoids HTTP/2, because Debian's nginx is
-// older than 1.27.1: if such a connection is opened during a reload, it stays with the old worker and its backend.
+// onOneConnection makes curl send a series of requests on one connection, with HTTP/1.1. Debian's nginx is older than
+// 1.27.1, so an HTTP/2 connection that is opened during a reload would stay with the old worker and the old backend.
 const onOneConnection = "/?[1-50] --rate 20/s --http1.1"
 
-// underLoad requires that no request fails during work.
+// underLoad requires that no request fails during work. One client keeps its connection, and the other opens an HTTP/2
+// connection for each request.
 func (s *shop) underLoad(work func()) {
 	s.Helper()
-	s.sh(`rm -f failures; systemd-run -q -u load sh -c 'while :; do ` + shopPage + onOneConnection + ` >>/root/pages 2>>/root/failures; done'`)
+
+	const clients = "while :; do " + shopPage + onOneConnection + "; done & while sleep 0.05; do " + shopPage + " --http2; done"
+
+	s.sh(`rm -f failures; systemd-run -q -u load sh -c 'exec >>/root/pages 2>>/root/failures; ` + clients + `'`)
 
 	work()
 
